@@ -9,7 +9,18 @@ use crate::leaders::{LeaderNow, ToldLeaders};
 use crate::message::TaggedFields;
 use crate::primitives::{Field, Reader, Version, put_count, put_no_tags, put_string, put_topic};
 use model::varint::put_unsigned;
-use model::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicRef};
+use model::{BrokerId, ErrorCode, LeaderEpoch, TopicId, TopicPartition, TopicRef};
+
+/// From that version on topics are named by id.
+pub const BY_ID: i16 = 13;
+/// The session epoch of a request that is in no session, or ends its own.
+pub const FINAL_EPOCH: i32 = -1;
+
+/// The session epoch of the request after one with `epoch` (KIP-227).
+#[must_use]
+pub fn next_session_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
 
 /// A fetch request whose partitions are read as they are iterated.
 #[derive(Clone, Copy)]
@@ -57,6 +68,20 @@ pub struct FetchPartition<'a> {
 }
 
 impl<'a> FetchPartition<'a> {
+    /// The same of a topic that is named so.
+    #[must_use]
+    pub fn of(self, topic: TopicRef<'_>) -> FetchPartition<'_> {
+        FetchPartition {
+            topic,
+            partition: self.partition,
+            current_leader_epoch: self.current_leader_epoch,
+            fetch_offset: self.fetch_offset,
+            last_fetched_epoch: self.last_fetched_epoch,
+            log_start_offset: self.log_start_offset,
+            partition_max_bytes: self.partition_max_bytes,
+        }
+    }
+
     /// What a consumer asks.
     #[must_use]
     pub fn of_consumer(topic: TopicRef<'a>, ask: FetchAsk, partition_max_bytes: i32) -> Self {
@@ -442,6 +467,28 @@ pub fn put_full_request<'p>(
     request: &FetchRequest<'_>,
     partitions: impl Iterator<Item = FetchPartition<'p>> + Clone,
 ) {
+    put_any_request(out, version, request, partitions, &[]);
+}
+
+fn put_forgotten(out: &mut Vec<u8>, version: i16, forgotten: &[TopicPartition]) {
+    assert!(version >= BY_ID || forgotten.is_empty(), "what is forgotten is named by id");
+    let topics = || forgotten.chunk_by(|a, b| a.topic_id == b.topic_id);
+    put_count(out, Some(topics().count()), version >= 12);
+    for partitions in topics() {
+        put_topic(out, TopicRef::Id(partitions[0].topic_id), true);
+        put_count(out, Some(partitions.len()), true);
+        partitions.iter().for_each(|id| out.extend_from_slice(&id.partition.0.to_be_bytes()));
+        put_no_tags(out, true);
+    }
+}
+
+fn put_any_request<'p>(
+    out: &mut Vec<u8>,
+    version: i16,
+    request: &FetchRequest<'_>,
+    partitions: impl Iterator<Item = FetchPartition<'p>> + Clone,
+    forgotten: &[TopicPartition],
+) {
     let flexible = version >= 12;
     if version <= 14 {
         out.extend_from_slice(&request.replica_id.to_be_bytes());
@@ -487,7 +534,7 @@ pub fn put_full_request<'p>(
         put_no_tags(out, flexible);
     }
     if version >= 7 {
-        put_count(out, Some(0), flexible);
+        put_forgotten(out, version, forgotten);
     }
     if version >= 11 {
         put_string(out, Some(request.rack_id), flexible);
@@ -551,16 +598,33 @@ pub fn put_topics_request<'t>(
     put_partitions_request(out, version, limits, None, asked);
 }
 
-/// The client's side: as `put_topics_request`, of partitions each with an epoch and a bound of its own. `replica`: the
-/// broker that copies them, and its epoch.
+/// The client's side: a broker that copies what it asks for, and its session.
+#[derive(Clone, Copy, Debug)]
+pub struct Replica<'f> {
+    /// Its `node.id`.
+    pub id: i32,
+    /// In which it is registered (KIP-903).
+    pub epoch: i64,
+    /// As in `FetchRequest`.
+    pub session_id: i32,
+    /// As in `FetchRequest`.
+    pub session_epoch: i32,
+    /// What leaves the session; from `BY_ID` on.
+    pub forgotten: &'f [TopicPartition],
+}
+
+/// The client's side: as `put_topics_request`, of partitions each with an epoch and a bound of its own.
 pub fn put_partitions_request<'t>(
     out: &mut Vec<u8>,
     version: i16,
     limits: FetchLimits,
-    replica: Option<(i32, i64)>,
+    replica: Option<Replica<'_>>,
     partitions: impl Iterator<Item = FetchPartition<'t>> + Clone,
 ) {
-    let (replica_id, replica_epoch) = replica.unwrap_or((-1, -1));
+    let none =
+        Replica { id: -1, epoch: -1, session_id: 0, session_epoch: FINAL_EPOCH, forgotten: &[] };
+    let Replica { id: replica_id, epoch: replica_epoch, session_id, session_epoch, forgotten } =
+        replica.unwrap_or(none);
     let request = FetchRequest {
         replica_id,
         replica_epoch,
@@ -568,14 +632,14 @@ pub fn put_partitions_request<'t>(
         min_bytes: limits.min_bytes,
         max_bytes: limits.max_bytes,
         isolation_level: i8::from(limits.read_committed),
-        session_id: 0,
-        session_epoch: -1,
+        session_id,
+        session_epoch,
         rack_id: "",
         topics: Reader::new(&[]),
         forgotten: Reader::new(&[]),
         version,
     };
-    put_full_request(out, version, &request, partitions);
+    put_any_request(out, version, &request, partitions, forgotten);
 }
 
 /// The client's side: one partition's part of a response.
@@ -620,6 +684,19 @@ impl Iterator for AbortedTransactions<'_> {
         self.reader.skip_tags(self.flexible).expect(WALKED);
         Some(AbortedTransaction { producer_id, first_offset })
     }
+}
+
+/// The client's side: the session that a response says to go on with; 0: none.
+///
+/// # Errors
+/// Malformed bytes.
+pub fn read_session_id(mut reader: Reader<'_>, version: i16) -> Result<i32, WireError> {
+    if version < 7 {
+        return Ok(0);
+    }
+    reader.i32()?;
+    reader.i16()?;
+    reader.i32()
 }
 
 /// The client's side: visits the partitions of a response; returns the top-level error.
@@ -781,8 +858,17 @@ mod tests {
         for version in 13..=18 {
             let mut ours = Vec::new();
             let one = std::iter::once(ask);
-            put_partitions_request(&mut ours, version, LIMITS, Some((5, 77)), one);
+            let gone = [(1, 2), (1, 3), (4, 0)].map(|(topic, index)| TopicPartition {
+                topic_id: TopicId([topic; 16]),
+                partition: model::PartitionIndex(index),
+            });
+            let forgotten = if version >= BY_ID { &gone[..] } else { &[] };
+            let replica = Replica { id: 5, epoch: 77, session_id: 8, session_epoch: 9, forgotten };
+            put_partitions_request(&mut ours, version, LIMITS, Some(replica), one);
             let request = theirs::FetchRequest::decode(&mut &ours[..], version).unwrap();
+            assert_eq!((request.session_id, request.session_epoch), (8, 9));
+            let read = request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions);
+            assert!(read.eq(forgotten.iter().map(|id| &id.partition.0)), "v{version}");
             let mut bytes = Vec::new();
             request.encode(&mut bytes, version).unwrap();
             assert_eq!(bytes, ours, "v{version}");

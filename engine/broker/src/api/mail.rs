@@ -2,6 +2,7 @@
 
 use crate::api::data::{fetch, produce};
 use crate::observe::stages::Stage;
+use crate::partitions::hosted_partition::Host;
 use crate::shard::shard::{Message, Shard};
 use std::rc::Rc;
 
@@ -31,6 +32,7 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
                 shard.give_back_shares(shard.requests.on_refreshed(token, share, at));
             }
             Message::Moved { token, at } => shard.requests.on_moved(token, at, true),
+            Message::News { to, id } => shard.tell_news(to, id),
             Message::Call(call) => call(&shard),
         }
     }

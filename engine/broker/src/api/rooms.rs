@@ -26,7 +26,9 @@ use metadata::group_settings::ShareRules;
 use metadata::image::MetadataImage;
 use metadata::in_force::SettingValues;
 use metadata::secured::Secured;
-use model::{ErrorCode, Marker, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition};
+use model::{
+    ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
+};
 use runtime::budget::Budget;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -177,6 +179,20 @@ impl<'a> Partitions<'a> {
                 self.at(id, end).await
             }
         }
+    }
+
+    /// As `HostedPartition::delete_records`, where it is led; followers hear of it.
+    pub(crate) async fn delete_records(
+        self,
+        id: TopicPartition,
+        offset: Option<Offset>,
+    ) -> Result<Offset, ErrorCode> {
+        let on_owner = move |owner: Rc<Shard>| async move {
+            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
+            hosted.check_writable()?;
+            hosted.delete_records(offset).await.inspect(|_| hosted.wake_copies(&*owner))
+        };
+        self.0.call(self.0.owner_of(id), on_owner).await
     }
 
     /// What each that this broker speaks for takes on the disk: directory, partition, bytes.

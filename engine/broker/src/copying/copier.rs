@@ -3,6 +3,7 @@
 //! What is copied counts once it is durable here. Where the source lost the end of a log (an unclean election, a power
 //! cut), the copy gives it up, too. A copy of another cluster never gives up much: it may be all that is left.
 
+use crate::copying::session::{Asked, Changes, Session, Wanted};
 use crate::copying::source::Source;
 use crate::copying::throttle::{self, At};
 use crate::copying::view::View;
@@ -23,7 +24,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, EpochEnd, FetchLimits, FetchPartition, Fetched};
+use wire::fetch::{
+    self, BY_ID, EpochEnd, FINAL_EPOCH, FetchLimits, FetchPartition, Fetched, Replica,
+};
 use wire::header::{finish_frame, read_response_header};
 use wire::messages::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
@@ -41,7 +44,7 @@ const LIMITS: FetchLimits = FetchLimits {
 /// A leader answers as soon as there is anything: its producers wait for that.
 const REPLICA_LIMITS: FetchLimits =
     FetchLimits { max_wait_ms: 500, min_bytes: 1, max_bytes: 10 * 1024 * 1024, ..LIMITS };
-/// After so many answers without records a replica's fetch waits longer: each one names all partitions.
+/// After so many answers without records a replica's fetch waits longer.
 const QUIET_AFTER: u32 = 10;
 const QUIET_WAIT_MS: i32 = 2500;
 /// A fetch that waits is given up for partitions that it does not name, but not sooner than so after the last one.
@@ -49,8 +52,6 @@ const GIVEN_UP_EVERY: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A leader answers a replica sooner: as long as it does not the replica is not in sync.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
-/// From that version on topics are named by id.
-const BY_ID: i16 = 13;
 /// A partition that could not be copied is tried again so much later.
 const RESTS: Duration = Duration::from_secs(1);
 /// A replica whose leader cannot be reached tries again soon: others wait for it.
@@ -69,22 +70,6 @@ pub(crate) enum Manner {
     Client,
     /// A replica of the same cluster, which its leader counts on.
     Replica,
-}
-
-/// A partition to copy.
-struct Wanted {
-    id: TopicPartition,
-    topic: TopicName,
-    hosted: Rc<HostedPartition>,
-    leader_epoch: Option<LeaderEpoch>,
-}
-
-/// A partition as it was when more of it was asked for.
-struct Asked<'w> {
-    one: &'w Wanted,
-    from: Offset,
-    /// Where the copy ended: what comes belongs right there, or nowhere.
-    end: Offset,
 }
 
 /// What was appended, and is not known to be durable.
@@ -112,6 +97,7 @@ pub(crate) struct Copier {
     /// Where the broker is, and how it is reached.
     address: String,
     settings: Settings,
+    session: Session,
     /// Answers without records since the last one with some.
     quiet: u32,
     given_up_at: Nanos,
@@ -160,6 +146,7 @@ impl Copier {
                         connection,
                         address,
                         settings: settings.clone(),
+                        session: Session::default(),
                         quiet: 0,
                         given_up_at: Nanos(0),
                         agreed: BTreeMap::new(),
@@ -193,35 +180,56 @@ impl Copier {
             if !is_there || self.shard.stopping.get() || self.connection.is_due_for_renewal() {
                 return "its time is over".to_owned();
             }
-            let wanted = self.wanted();
-            if wanted.is_empty() {
-                timer::sleep(Duration::from_millis(100)).await;
-                continue;
-            }
-            let copied = match self.manner {
-                // A leader tells its replicas with each fetch where they part from it.
-                Manner::Replica => self.fetch(&wanted).await,
-                Manner::Client => match self.agree(&wanted).await {
-                    Ok(()) => self.fetch(&wanted).await,
-                    Err(why) => Err(why),
-                },
-            };
-            if let Err(why) = copied {
+            if let Err(why) = self.fetch().await {
                 return why;
             }
         }
     }
 
-    /// What this broker leads and this shard has, but for what rests.
-    fn wanted(&mut self) -> Vec<Wanted> {
-        let now = clock::now();
+    /// What the next request is to name.
+    async fn changes(&mut self) -> Result<Changes, String> {
+        let is_replica = self.manner == Manner::Replica;
+        if is_replica {
+            // What it asks for next tells its leader that it has all before: for good.
+            self.until_durable().await;
+        }
+        let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
+        let mut changes = Changes::default();
+        self.session.touched.extend(self.rests.keys().chain(&self.behind));
         self.rests.retain(|_, until| *until > now);
+        let mut wanted = Vec::new();
+        if self.session.goes_on(&self.shard, &source) {
+            for id in std::mem::take(&mut self.session.touched) {
+                match Wanted::of(&self.shard, &source, self.broker, id) {
+                    Some(one) if !self.is_let_be(id, now) => wanted.push(one),
+                    _ => self.session.forget(id, &mut changes),
+                }
+            }
+        } else {
+            wanted = self.wanted(now);
+        }
+        // A leader tells its replicas with each fetch where they part from it.
+        if !is_replica {
+            self.agree(&wanted).await?;
+            wanted.retain(|one| self.agreed.contains_key(&one.id));
+        }
+        for one in wanted {
+            let from = self.from(&one);
+            self.session.ask(one, from, &mut changes);
+        }
+        Ok(changes)
+    }
+
+    /// Whether a partition rests, or is throttled.
+    fn is_let_be(&self, id: TopicPartition, now: Nanos) -> bool {
+        self.rests.contains_key(&id)
+            || self.shard.node.throttles.taken.is_spent(now) && self.is_making_up(id)
+    }
+
+    /// What this broker leads and this shard has, but for what is let be.
+    fn wanted(&self, now: Nanos) -> Vec<Wanted> {
         let led = led_by(&self.shard, &self.view, self.broker);
-        let is_spent = self.shard.node.throttles.taken.is_spent(now);
-        let rests = |one: &Wanted| {
-            self.rests.contains_key(&one.id) || is_spent && self.is_making_up(one.id)
-        };
-        let mut wanted: Vec<Wanted> = led.filter(|one| !rests(one)).collect();
+        let mut wanted: Vec<Wanted> = led.filter(|one| !self.is_let_be(one.id, now)).collect();
         // An answer has room for some only: it begins behind the one that was last.
         let first = wanted.partition_point(|one| Some(one.id) <= self.last);
         let count = wanted.len().max(1);
@@ -338,17 +346,16 @@ impl Copier {
         }
     }
 
-    async fn fetch(&mut self, wanted: &[Wanted]) -> Result<(), String> {
+    async fn fetch(&mut self) -> Result<(), String> {
         let version = self.connection.version(ApiKey::Fetch, ApiKey::Fetch.api().version_max)?;
-        let is_replica = self.manner == Manner::Replica;
-        if is_replica {
-            // What it asks for next tells its leader that it has all before: for good.
-            self.until_durable().await;
+        let changes = self.changes().await?;
+        if self.session.asked.is_empty() {
+            self.session.begin_anew();
+            timer::sleep(Duration::from_millis(100)).await;
+            return Ok(());
         }
-        let agreed = wanted.iter().filter(|one| is_replica || self.agreed.contains_key(&one.id));
-        let ask = |one| Asked { one, from: self.from(one), end: one.hosted.log.log_end() };
-        let asked: Vec<Asked<'_>> = agreed.map(ask).collect();
-        let Answer::Came(frame) = self.ask_for(&asked, version).await? else {
+        let Answer::Came(frame) = self.ask_for(&changes, version).await? else {
+            self.session.begin_anew();
             // What is on its way would come first.
             self.connection = Connection::open(&self.address, &self.settings).await?;
             return Ok(());
@@ -358,17 +365,39 @@ impl Copier {
         let mut got = Vec::new();
         let error =
             fetch::read_response(body, version, |part| got.push(part)).map_err(malformed)?;
-        if error != ErrorCode::None {
-            return Err(error.name().to_owned());
+        match error {
+            ErrorCode::None => {}
+            // A leader may throw a session out.
+            ErrorCode::FetchSessionIdNotFound if self.session.epoch > 0 => {
+                self.session.begin_anew();
+                return Ok(());
+            }
+            error => return Err(error.name().to_owned()),
         }
-        let names: BTreeMap<&str, TopicId> =
-            wanted.iter().map(|one| (&*one.topic, one.id.topic_id)).collect();
+        if self.has_sessions(version) {
+            self.session.on_answer(fetch::read_session_id(body, version).map_err(malformed)?);
+        }
+        let by_name = changes.asked.iter().filter(|_| version < BY_ID).map(|asked| &asked.one);
+        let names = by_name.map(|one| (&*one.topic, one.id.topic_id)).collect();
+        self.take_all(&got, &names).await
+    }
+
+    fn has_sessions(&self, version: i16) -> bool {
+        self.manner == Manner::Replica && version >= BY_ID
+    }
+
+    /// Does what an answer says of each partition.
+    async fn take_all(
+        &mut self,
+        got: &[Fetched<'_>],
+        names: &BTreeMap<&str, TopicId>,
+    ) -> Result<(), String> {
+        let is_replica = self.manner == Manner::Replica;
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
-        let by_id: BTreeMap<_, _> = asked.iter().map(|asked| (asked.one.id, asked)).collect();
         self.until_durable().await;
         let mut slice = Slice::begin();
-        for part in &got {
+        for part in got {
             let topic_id = match part.topic {
                 TopicRef::Id(id) => Some(id),
                 TopicRef::Name(name) => names.get(name).copied(),
@@ -377,10 +406,12 @@ impl Copier {
                 topic_id,
                 partition: PartitionIndex(part.partition),
             });
-            let Some(Asked { one, end, .. }) = id.and_then(|id| by_id.get(&id)) else { continue };
+            let asked = id.and_then(|id| self.session.asked.get(&id)).cloned();
+            let Some(Asked { one, at }) = asked.as_deref() else { continue };
+            self.session.touched.insert(one.id);
             let is_agreed = is_replica || self.agreed.contains_key(&one.id);
             let is_copy = one.hosted.role() != Role::Leads && !one.hosted.is_closing();
-            if one.hosted.log.log_end() != *end || !is_agreed || !is_copy {
+            if one.hosted.log.log_end() != at.end || !is_agreed || !is_copy {
                 // A disk that was full has taken the end back: it is asked for again.
                 continue;
             }
@@ -424,25 +455,35 @@ impl Copier {
     }
 
     /// Asks the leader for what follows; its answer as it came.
-    async fn ask_for(&mut self, asked: &[Asked<'_>], version: i16) -> Result<Answer, String> {
+    async fn ask_for(&mut self, changes: &Changes, version: i16) -> Result<Answer, String> {
         let source = Rc::clone(&self.view.source.borrow());
         let is_replica = self.manner == Manner::Replica;
-        let parts = asked.iter().map(|Asked { one, from, .. }| FetchPartition {
+        let parts = changes.asked.iter().map(Rc::as_ref).map(|Asked { one, at }| FetchPartition {
             topic: match version >= BY_ID {
                 true => TopicRef::Id(one.id.topic_id),
                 false => TopicRef::Name(&one.topic),
             },
             partition: one.id.partition.0,
             current_leader_epoch: one.leader_epoch,
-            fetch_offset: from.0,
-            last_fetched_epoch: one.hosted.log.latest_epoch().filter(|_| is_replica),
-            log_start_offset: if is_replica { one.hosted.log.log_start().0 } else { -1 },
+            fetch_offset: at.from.0,
+            last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
+            log_start_offset: if is_replica { at.start.0 } else { -1 },
             partition_max_bytes: LIMITS.partition_max_bytes,
         });
         let mut out = Vec::new();
         self.connection.begin(&mut out, ApiKey::Fetch, version);
         let node = &self.shard.node;
-        let replica = is_replica.then(|| (node.id().0, node.broker_epoch()));
+        let replica = is_replica.then(|| Replica {
+            id: node.id().0,
+            epoch: node.broker_epoch(),
+            session_id: self.session.id,
+            session_epoch: if self.has_sessions(version) {
+                self.session.epoch
+            } else {
+                FINAL_EPOCH
+            },
+            forgotten: &changes.forgotten,
+        });
         let limits = match is_replica {
             true => FetchLimits { max_wait_ms: self.replica_wait_ms(), ..REPLICA_LIMITS },
             false => LIMITS,
@@ -479,10 +520,7 @@ impl Copier {
         match self.quiet {
             // What rests is to be asked for soon.
             _ if !self.rests.is_empty() => REPLICA_RESTS.as_millis() as i32,
-            QUIET_AFTER.. => {
-                let member = self.shard.node.config.member.as_ref();
-                quiet_wait_ms(member.expect("only members are replicas").lag_ms_max)
-            }
+            QUIET_AFTER.. => quiet_wait_ms(self.shard.node.lag_ms_max()),
             _ => REPLICA_LIMITS.max_wait_ms,
         }
     }
@@ -667,19 +705,9 @@ fn led_by(shard: &Rc<Shard>, view: &View, broker: i32) -> impl Iterator<Item = W
     let source = Rc::clone(&view.source.borrow());
     let mut wanted = Vec::new();
     for (topic_id, topic) in &source.topics {
-        for (index, partition) in topic.partitions.iter().filter(|(_, one)| one.leader == broker) {
-            let partition_index = PartitionIndex(*index);
-            let id = TopicPartition { topic_id: *topic_id, partition: partition_index };
-            let is_copy = |hosted: &Rc<HostedPartition>| {
-                hosted.role() != Role::Leads && !hosted.log.is_offline()
-            };
-            let hosted = shard.replica(id).filter(is_copy);
-            wanted.extend(hosted.map(|hosted| Wanted {
-                id,
-                topic: topic.name.clone(),
-                hosted,
-                leader_epoch: partition.leader_epoch,
-            }));
+        for index in topic.partitions.keys() {
+            let id = TopicPartition { topic_id: *topic_id, partition: PartitionIndex(*index) };
+            wanted.extend(Wanted::of(shard, &source, broker, id));
         }
     }
     wanted.into_iter()

@@ -13,17 +13,18 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::fetch::{FetchAsk, FetchPartition, FetchRequest, FetchResult, put_full_request};
+use wire::fetch::{
+    FINAL_EPOCH, FetchAsk, FetchPartition, FetchRequest, FetchResult, next_session_epoch,
+    put_full_request,
+};
 
-/// The epoch of a request that is in no session, or ends its own.
-const FINAL_EPOCH: i32 = -1;
 /// A session that was used within this time is not thrown out for a new one (Kafka's
 /// `min.incremental.fetch.session.eviction.ms`).
 const KEPT_FOR: Duration = Duration::from_secs(120);
 /// Most partitions of one session, and of all sessions of a shard: what clients may hold in memory
 /// (about 100 bytes each) is bounded.
 const PARTITIONS_MAX: usize = 100_000;
-const PARTITIONS_OF_ALL_MAX: usize = 1_000_000;
+pub(super) const PARTITIONS_OF_ALL_MAX: usize = 1_000_000;
 
 /// A topic as the session's client names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,6 +163,8 @@ pub(crate) enum Part {
     New,
     /// It goes on with this one.
     Goes(i32),
+    /// It is a follower's, in this one of `ReplicaSessions`.
+    Copies(i32),
 }
 
 /// The sessions of a shard's connections.
@@ -206,7 +209,7 @@ impl FetchSessions {
                     sessions.remove(&id);
                     return Err(ErrorCode::FetchSessionIdNotFound);
                 }
-                session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+                session.epoch = next_session_epoch(epoch);
                 session.last_used = clock::now();
                 let before = session.partitions.len();
                 fetch.forgotten(|topic, partition| session.forget(topic, partition));

@@ -137,6 +137,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     };
     if let Some(peer) = peer {
         work::on_closed(&shard, peer);
+        shard.replica_sessions.end(peer);
     }
     pipeline.until_appended().await;
     buffer.retire(&mut shard.receive_pool.borrow_mut());

@@ -11,7 +11,8 @@ use crate::partitions::proposed::Proposed;
 use crate::shard::requests::Token;
 use metadata::in_force::Flushing;
 use model::{
-    BatchBuilder, ErrorCode, LeaderEpoch, Marker, Offset, RecordBatch, Retention, TopicPartition,
+    BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, RecordBatch, Retention,
+    TopicPartition,
 };
 use partition::{Admission, Advanced, Answer, Demand, InSyncReplicas, Leader, Level, Proof};
 use runtime::clock::{self, Nanos};
@@ -37,6 +38,8 @@ pub(crate) trait Host: 'static {
     fn answer_produce(&self, token: Token, index: u32, result: ProduceResult);
     /// A fetch that found too little may find more now.
     fn answer_moved(&self, token: Token);
+    /// A partition that a follower's session takes for idle has news.
+    fn tell_news(&self, to: IdleFollower, id: TopicPartition);
     /// Where it notes how long things take.
     fn stages(&self) -> &StageTimes;
     /// Records of a partition were lost to a full or failed disk.
@@ -58,6 +61,15 @@ pub(crate) enum Role {
     Follows,
     /// It has what another cluster has; clients may read here.
     Copies,
+}
+
+/// A follower that has all of a partition, and whose fetches leave it out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IdleFollower {
+    pub(crate) broker: BrokerId,
+    /// Where its session is, and which.
+    pub(crate) shard: u16,
+    pub(crate) session_id: i32,
 }
 
 /// Who waits for an append to reach its level.
@@ -98,6 +110,7 @@ pub(crate) struct HostedPartition {
     pub(super) in_sync: RefCell<Option<InSyncReplicas>>,
     /// Fetches of followers that found nothing more.
     replica_waiters: RefCell<Vec<Token>>,
+    idle_followers: RefCell<Vec<IdleFollower>>,
     written_waiters: RefCell<VecDeque<AckWaiter>>,
     committed_waiters: RefCell<VecDeque<AckWaiter>>,
     fetch_waiters: RefCell<Vec<Token>>,
@@ -139,6 +152,7 @@ impl HostedPartition {
             role: Cell::new(role),
             in_sync: RefCell::default(),
             replica_waiters: RefCell::default(),
+            idle_followers: RefCell::default(),
             written_waiters: RefCell::default(),
             committed_waiters: RefCell::default(),
             fetch_waiters: RefCell::default(),
@@ -656,6 +670,20 @@ impl HostedPartition {
         Self::wait_among(&mut self.replica_waiters.borrow_mut(), token);
     }
 
+    /// Tells a follower's session once when there is something at `from`, or anything else to learn.
+    pub(crate) fn wait_idle(&self, host: &impl Host, follower: IdleFollower, from: Offset) {
+        if from < self.leader.borrow().written() {
+            return host.tell_news(follower, self.id);
+        }
+        let mut idle = self.idle_followers.borrow_mut();
+        match idle.iter_mut().find(|known| known.broker == follower.broker) {
+            Some(known) if *known == follower => {}
+            // Either may be the one of a connection that was given up.
+            Some(known) => host.tell_news(std::mem::replace(known, follower), self.id),
+            None => idle.push(follower),
+        }
+    }
+
     fn wait_among(waiters: &mut Vec<Token>, token: Token) {
         match waiters.iter_mut().find(|waiting| waiting.is_same_slot(token)) {
             Some(waiting) => *waiting = token,
@@ -669,7 +697,9 @@ impl HostedPartition {
         self.wake_fetches(host);
     }
 
-    fn wake_copies(&self, host: &impl Host) {
+    /// Followers have something to learn.
+    pub(crate) fn wake_copies(&self, host: &impl Host) {
+        self.idle_followers.borrow_mut().drain(..).for_each(|idle| host.tell_news(idle, self.id));
         self.replica_waiters.borrow_mut().drain(..).for_each(|token| host.answer_moved(token));
     }
 

@@ -74,6 +74,17 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// A follower that is so long behind is not in sync.
+    pub(crate) fn lag_ms_max(&self) -> u64 {
+        self.config.member.as_ref().map_or(u64::MAX, |member| member.lag_ms_max)
+    }
+
+    /// Whether other brokers come through this one of `listeners`.
+    pub(crate) fn is_for_brokers(&self, listener: u16) -> bool {
+        let name = &self.listeners[usize::from(listener)].name;
+        self.config.member.as_ref().is_some_and(|member| member.listener == *name)
+    }
+
     /// This broker.
     pub(crate) fn id(&self) -> BrokerId {
         self.config.node_id

@@ -3,13 +3,14 @@
 
 use crate::fetching::fetch_sessions::FetchSessions;
 use crate::fetching::parked_fetches::ParkedFetches;
+use crate::fetching::replica_sessions::ReplicaSessions;
 use crate::fetching::share::FetchShare;
 use crate::network::memory::{AnswerMemory, RequestMemory};
 use crate::network::request::Request;
 use crate::observe::logging::remedy;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
-use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
+use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::proposed::Proposed;
 use crate::partitions::replicated::Change;
@@ -38,7 +39,7 @@ use runtime::receive_buffer::ReceivePool;
 use runtime::turns::Turns;
 use rustc_hash::FxHashMap;
 use std::any::Any;
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -71,6 +72,8 @@ pub(crate) enum Message {
     Refreshed { token: Token, share: Box<FetchShare>, at: Nanos },
     /// The same, but the share must be asked for.
     Moved { token: Token, at: Nanos },
+    /// A partition that a follower's session takes for idle has news.
+    News { to: IdleFollower, id: TopicPartition },
     /// Anything rare: runs on the receiving shard.
     Call(Box<dyn FnOnce(&Rc<Shard>) + Send>),
 }
@@ -121,6 +124,8 @@ pub(crate) struct Shard {
     /// Looked up for every batch: by a hash, which with thousands of partitions costs two misses of the
     /// cache, where a tree costs five.
     hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
+    /// How often one of them came, went or changed its role.
+    pub(crate) hosted_changes: Cell<u64>,
     pub(crate) logs: LogManager,
     /// On shard 0.
     catalogue: OnceCell<Rc<Catalogue>>,
@@ -148,6 +153,7 @@ pub(crate) struct Shard {
     /// How many requests came: whether anyone wants this core.
     pub(crate) requests_begun: Cell<u64>,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) replica_sessions: ReplicaSessions,
     /// What share groups work on here, and the sessions of their members that are connected here.
     pub(crate) shared: SharedPartitions,
     pub(crate) share_sessions: ShareSessions,
@@ -185,6 +191,7 @@ impl Shard {
             stopped: Cell::new(false),
             image: RefCell::default(),
             hosted: RefCell::default(),
+            hosted_changes: Cell::new(0),
             logs,
             catalogue: OnceCell::new(),
             begun: Cell::new(false),
@@ -208,6 +215,7 @@ impl Shard {
                 mailbox.shard(),
                 node.config.fetch_sessions_max.div_ceil(mailbox.shards()),
             ),
+            replica_sessions: ReplicaSessions::new(node.lag_ms_max()),
             shared: SharedPartitions::default(),
             share_sessions: ShareSessions::new(
                 node.config.share_sessions_max.div_ceil(mailbox.shards()),
@@ -273,6 +281,11 @@ impl Shard {
     /// A partition of this shard, whatever it is to it.
     pub(crate) fn replica(&self, partition: TopicPartition) -> Option<Rc<HostedPartition>> {
         self.hosted.borrow().get(&partition).cloned()
+    }
+
+    fn change_hosted(&self) -> RefMut<'_, FxHashMap<TopicPartition, Rc<HostedPartition>>> {
+        self.hosted_changes.set(self.hosted_changes.get() + 1);
+        self.hosted.borrow_mut()
     }
 
     /// What each partition of this shard takes on the disk: directory, partition, bytes.
@@ -433,7 +446,7 @@ impl Shard {
             Role::Leads | Role::Copies => Leader::new(epoch, log.log_start(), log.log_end()),
         };
         let hosted = HostedPartition::new(id, leader, log, producers, topic.flushing, role);
-        self.hosted.borrow_mut().insert(id, Rc::clone(&hosted));
+        self.change_hosted().insert(id, Rc::clone(&hosted));
         match role {
             Role::Leads => self.begin_state(&hosted, topic),
             Role::Follows => self.take_role(&hosted),
@@ -472,7 +485,9 @@ impl Shard {
         let topic = image.by_id.get(&hosted.id.topic_id).filter(|_| !image.brokers.is_empty());
         let Some(topic) = topic else { return };
         let Some(placed) = topic.placed(hosted.id.partition.0) else { return };
-        match hosted.obey(self, self.node.id(), topic, placed, &image) {
+        let change = hosted.obey(self, self.node.id(), topic, placed, &image);
+        self.hosted_changes.set(self.hosted_changes.get() + u64::from(change != Change::None));
+        match change {
             Change::None => {}
             Change::Began => {
                 self.begin_state(hosted, topic);
@@ -552,7 +567,7 @@ impl Shard {
             }
         }
         for hosted in gone {
-            self.hosted.borrow_mut().remove(&hosted.id);
+            self.change_hosted().remove(&hosted.id);
             result = self.remove_gone(&hosted).await.and(result);
             slice.rest().await;
         }
@@ -577,7 +592,7 @@ impl Shard {
             // Its topic went, it moved away, or it has come to lead since somebody wanted that.
             return Ok(false);
         }
-        let hosted = self.hosted.borrow_mut().remove(&id);
+        let hosted = self.change_hosted().remove(&id);
         self.membership.committed.borrow_mut().remove(&id);
         match hosted {
             Some(hosted) => self.remove_gone(&hosted).await?,
@@ -626,7 +641,7 @@ impl Shard {
             return Ok(hosted.log.log_end());
         }
         let committed = hosted.leader.borrow().high_watermark().min(to);
-        self.hosted.borrow_mut().remove(&hosted.id);
+        self.change_hosted().remove(&hosted.id);
         hosted.give_back(&**self).await;
         let log = Rc::clone(&hosted.log);
         let cut = log.truncate(to).await;
@@ -703,7 +718,7 @@ impl Shard {
 
     /// Closes every partition; true if all of it is durable and need not be scanned.
     pub(crate) async fn close_all(self: &Rc<Self>) -> bool {
-        let closing = std::mem::take(&mut *self.hosted.borrow_mut());
+        let closing = std::mem::take(&mut *self.change_hosted());
         let queue = RefCell::new(closing.values().collect::<Vec<_>>());
         let all_closed = Cell::new(true);
         let closer = || async {
@@ -876,6 +891,14 @@ impl Host for Shard {
         }
     }
 
+    fn tell_news(&self, to: IdleFollower, id: TopicPartition) {
+        if usize::from(to.shard) != self.id() {
+            self.mailbox.send(usize::from(to.shard), Message::News { to, id });
+        } else if let Some(token) = self.replica_sessions.on_news(to.session_id, id) {
+            self.answer_moved(token);
+        }
+    }
+
     fn stages(&self) -> &StageTimes {
         self.stages()
     }
@@ -893,7 +916,7 @@ impl Host for Shard {
     }
 
     fn lag_ms_max(&self) -> u64 {
-        self.node.config.member.as_ref().map_or(u64::MAX, |member| member.lag_ms_max)
+        self.node.lag_ms_max()
     }
 
     fn sends_to_followers(&self) -> bool {

@@ -40,11 +40,7 @@ pub(crate) async fn handle(
                 }
                 Some(id) => {
                     let offset = Some(Offset(asked.offset)).filter(|o| o.0 != HIGH_WATERMARK);
-                    held.at(id, move |hosted, _| async move {
-                        hosted.check_writable()?;
-                        hosted.delete_records(offset).await
-                    })
-                    .await
+                    held.delete_records(id, offset).await
                 }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };

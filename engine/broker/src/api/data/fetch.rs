@@ -8,19 +8,20 @@ use crate::api::authorized::Rights;
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetching::fetch_sessions::Part;
 use crate::fetching::share::{Entry, FetchShare};
-use crate::fetching::{held_back, nearest};
+use crate::fetching::{held_back, nearest, replica_sessions};
 use crate::network::answer::Outcome;
 use crate::network::request::Request;
 use crate::observe::logging::remedy;
 use crate::observe::stages::Stage;
-use crate::partitions::hosted_partition::Role;
+use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::shard::requests::{OpenRequest, Stale, Token};
 use crate::shard::shard::{Message, Shard};
 use access::acl::Operation;
 use metadata::image::MetadataImage;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
-use runtime::{clock, timer};
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,14 +49,18 @@ struct Reading {
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
-    if fetch.replica_id >= 0 {
+    let part = if fetch.replica_id >= 0 {
         let may = Rights::of(request, || shard.image()).cluster(Operation::ClusterAction);
-        if !shard.node.is_member() || may.is_err() {
-            return Ok(Outcome::Close("a client posed as a follower (replica id set)".to_owned()));
+        if !shard.node.is_for_brokers(request.listener) || may.is_err() {
+            let why = "a client posed as a follower (replica id set); followers come through \
+                       inter.broker.listener.name, and need the right ClusterAction";
+            return Ok(Outcome::Close(why.to_owned()));
         }
-        return Ok(serve(shard, request, &fetch, Part::Sessionless).await);
-    }
-    let part = match shard.fetch_sessions.begin(&fetch, request.version) {
+        shard.replica_sessions.begin(request.peer, &fetch, request.version)
+    } else {
+        shard.fetch_sessions.begin(&fetch, request.version)
+    };
+    let part = match part {
         Ok(part) => part,
         Err(error) => {
             let mut share = shard.take_share();
@@ -65,25 +70,40 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             return Ok(outcome);
         }
     };
-    let Part::Goes(id) = part else { return Ok(serve(shard, request, &fetch, part).await) };
-    // What the session stands for is served as if it had been asked in full.
-    let payload = shard.encode_head(|out| {
-        shard.fetch_sessions.put_full_request(out, request.version, id, &fetch);
-    });
-    let request = Request { payload, body_at: 0, ..request.clone() };
-    let fetch = FetchRequest::read(request.body(), request.version)?;
-    Ok(serve(shard, &request, &fetch, part).await)
+    let (version, came) = (request.version, clock::now());
+    loop {
+        // What a session stands for is served as if it had been asked in full.
+        let payload = match part {
+            Part::Sessionless | Part::New => None,
+            Part::Goes(id) => Some(shard.encode_head(|out| {
+                shard.fetch_sessions.put_full_request(out, version, id, &fetch);
+            })),
+            Part::Copies(id) => Some(shard.encode_head(|out| {
+                shard.replica_sessions.put_request(out, version, id, fetch, &shard.image(), came);
+            })),
+        };
+        let full = payload.map(|payload| Request { payload, body_at: 0, ..request.clone() });
+        let (request, fetch) = match &full {
+            Some(full) => (full, FetchRequest::read(full.body(), version)?),
+            None => (request, fetch),
+        };
+        if let Some(outcome) = serve(shard, request, &fetch, part, came).await {
+            return Ok(outcome);
+        }
+    }
 }
 
+/// `None`: its session stands for more partitions by now.
 async fn serve(
     shard: &Rc<Shard>,
     request: &Request,
     fetch: &FetchRequest<'_>,
     part: Part,
-) -> Outcome {
+    came: Nanos,
+) -> Option<Outcome> {
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = fetch.max_wait_ms.clamp(0, wait_max_ms) as u64;
-    let deadline = clock::now() + Duration::from_millis(wait_ms);
+    let deadline = came + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
     let mut share = shard.take_share();
     let mut moved = None;
@@ -114,6 +134,10 @@ async fn serve(
             stale = Stale { own: true, others: true };
             continue;
         }
+        if matches!(part, Part::Copies(id) if !shard.replica_sessions.may_wait(id, open.token)) {
+            shard.give_back_shares([share]);
+            return None;
+        }
         let Some((at, again)) = timer::before(Some(deadline), open.until_moved()).await else {
             // Nothing moved since it was read.
             break;
@@ -131,7 +155,7 @@ async fn serve(
         shard.stages().ended(Stage::FetchWakeUp, moved);
     }
     shard.give_back_shares([share]);
-    outcome
+    Some(outcome)
 }
 
 /// Reads what is stale of the request's partitions: here, and on the shards that own the rest.
@@ -384,6 +408,11 @@ fn begin(
             .flatten(),
         records_bytes: 0,
     };
+    if replica_sessions::is_roll_call(fetch) && replica_sessions::is_idle(asked, &result) {
+        let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
+        let follower = IdleFollower { broker, shard: reading.token.shard, session_id };
+        hosted.wait_idle(shard, follower, from);
+    }
     let below = match copied {
         // Later: others need the way more.
         Some(_) if held_back::is_held_back(shard, hosted, from) => from,
@@ -539,10 +568,14 @@ fn respond(
         pieces.push(head.slice(from..head.len()));
     };
     match part {
-        Some(Part::Goes(id)) => {
+        Some(part @ (Part::Goes(id) | Part::Copies(id))) => {
             let of_session = FetchHead { session_id: id, ..top };
             let told = |told: &[bool]| write(FetchHead { told: Some(told), ..of_session });
-            if !shard.fetch_sessions.tell(id, results.clone(), told) {
+            let is_told = match part {
+                Part::Copies(_) => shard.replica_sessions.tell(id, results.clone(), told),
+                _ => shard.fetch_sessions.tell(id, results.clone(), told),
+            };
+            if !is_told {
                 // Thrown out meanwhile: all is told, and the client begins another.
                 write(top);
             }

@@ -1,0 +1,113 @@
+//! What a copier has asked its source for. In a fetch session (KIP-227) the source remembers it, and only changes are sent.
+
+use crate::copying::source::Source;
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::shard::shard::Shard;
+use model::{LeaderEpoch, Offset, TopicName, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use wire::fetch::next_session_epoch;
+
+/// A partition to copy.
+pub(super) struct Wanted {
+    pub(super) id: TopicPartition,
+    pub(super) topic: TopicName,
+    pub(super) hosted: Rc<HostedPartition>,
+    pub(super) leader_epoch: Option<LeaderEpoch>,
+}
+
+impl Wanted {
+    /// If that broker leads it, and this shard has a copy that can go on.
+    pub(super) fn of(
+        shard: &Shard,
+        source: &Source,
+        broker: i32,
+        id: TopicPartition,
+    ) -> Option<Self> {
+        let topic = source.topics.get(&id.topic_id)?;
+        let led = topic.partitions.get(&id.partition.0).filter(|one| one.leader == broker)?;
+        let hosted = shard.replica(id)?;
+        let is_copy = hosted.role() != Role::Leads && !hosted.log.is_offline();
+        let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
+        is_copy.then_some(Self { id, topic, hosted, leader_epoch })
+    }
+}
+
+/// A copy as it was when more of it was asked for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) from: Offset,
+    pub(super) start: Offset,
+    /// What comes belongs right there, or nowhere.
+    pub(super) end: Offset,
+    pub(super) latest_epoch: Option<LeaderEpoch>,
+}
+
+pub(super) struct Asked {
+    pub(super) one: Wanted,
+    pub(super) at: Position,
+}
+
+/// What a request names.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) asked: Vec<Rc<Asked>>,
+    pub(super) forgotten: Vec<TopicPartition>,
+}
+
+/// See the file's first line.
+#[derive(Default)]
+pub(super) struct Session {
+    /// 0: the source has given none.
+    pub(super) id: i32,
+    /// Of the next request; 0: it names everything, and asks for a new session.
+    pub(super) epoch: i32,
+    pub(super) asked: BTreeMap<TopicPartition, Rc<Asked>>,
+    /// Partitions that may not be any more as they were asked for.
+    pub(super) touched: BTreeSet<TopicPartition>,
+    /// What it began with: who leads, changes of the shard's partitions, failed directories.
+    source: Rc<Source>,
+    of_shard: (u64, usize),
+}
+
+impl Session {
+    /// Whether the next request may name only what was touched; else nothing counts as asked for any more. A leader takes
+    /// what it remembers as said again by each request, so it must not outlast a copy that was cut, dropped or lost.
+    pub(super) fn goes_on(&mut self, shard: &Shard, source: &Rc<Source>) -> bool {
+        let failed = shard.node.dirs.iter().filter(|dir| dir.health.is_offline()).count();
+        let of_shard = (shard.hosted_changes.get(), failed);
+        let goes_on =
+            self.epoch > 0 && Rc::ptr_eq(&self.source, source) && self.of_shard == of_shard;
+        if !goes_on {
+            *self = Self { id: self.id, source: Rc::clone(source), of_shard, ..Self::default() };
+        }
+        goes_on
+    }
+
+    /// Asks for a partition, unless the source knows that much.
+    pub(super) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
+        let log = &one.hosted.log;
+        let (start, end, latest_epoch) = (log.log_start(), log.log_end(), log.latest_epoch());
+        let at = Position { from, start, end, latest_epoch };
+        if self.asked.get(&one.id).is_none_or(|before| before.at != at) {
+            let asked = Rc::new(Asked { one, at });
+            self.asked.insert(asked.one.id, Rc::clone(&asked));
+            changes.asked.push(asked);
+        }
+    }
+
+    pub(super) fn forget(&mut self, id: TopicPartition, changes: &mut Changes) {
+        changes.forgotten.extend(self.asked.remove(&id).map(|_| id));
+    }
+
+    /// An answer came, which names this session.
+    pub(super) fn on_answer(&mut self, id: i32) {
+        self.id = id;
+        self.epoch = if id == 0 { 0 } else { next_session_epoch(self.epoch) };
+    }
+
+    /// The source may remember something else than was asked.
+    pub(super) fn begin_anew(&mut self) {
+        self.epoch = 0;
+    }
+}
