@@ -67,6 +67,8 @@ pub struct Settings {
     pub defaults: Defaults,
     /// Writes to the log.
     pub tell: Tell,
+    /// Writes a warning that anybody can cause, unless there were many just now.
+    pub complain: fn(&str),
 }
 
 /// What other threads have of a controller.
@@ -146,6 +148,10 @@ impl Node {
 
     pub(crate) fn info(&self, text: &str) {
         (self.settings.tell)(false, text);
+    }
+
+    pub(crate) fn on_connection_closed(&self, why: &str) {
+        (self.settings.complain)(&format!("a connection to the controller is closed: {why}"));
     }
 
     pub(crate) fn warn(&self, text: &str) {

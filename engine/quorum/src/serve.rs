@@ -156,7 +156,7 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
     match node.settings.door.open(socket, &pool).await {
         Ok((stream, login)) => answer_each(&node, &visitor, &stream, login, &told).await,
-        Err(why) => node.warn(&format!("a connection to the controller is closed: {why}")),
+        Err(why) => node.on_connection_closed(&why),
     }
     node.visitors.forget(&visitor);
     drop(visitor);
@@ -180,7 +180,7 @@ async fn answer_each(
             false => login.frame_bytes(buffer.bytes(), FRAME_BYTES_MAX).ok(),
         };
         let Some(wanted) = wanted.filter(|wanted| wanted.unwrap_or(0) <= FRAME_BYTES_MAX) else {
-            return node.warn("a connection to the controller is closed: no request of Kafka came");
+            return node.on_connection_closed("no request of Kafka came");
         };
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
             visitor.spoke(clock::now());
@@ -192,7 +192,7 @@ async fn answer_each(
             let is_sent =
                 out.is_empty() || stream.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_ok();
             if let Some(why) = ends {
-                return node.warn(&format!("a connection to the controller is closed: {why}"));
+                return node.on_connection_closed(&why);
             }
             if !is_sent {
                 return;

@@ -193,10 +193,14 @@ impl Login {
         let Some(wanted) = wanted else {
             return (
                 ErrorCode::UnsupportedSaslMechanism,
-                Some(format!("it wants to log in by {name:?}")),
+                Some(format!("it wants to log in by {:?}", format!("{name:.40}"))),
             );
         };
         match self.known {
+            None if matches!(self.state, State::Proving { .. }) => {
+                let why = "it names a mechanism twice, and does not log in".to_owned();
+                return (ErrorCode::IllegalSaslState, Some(why));
+            }
             // Nobody has to log in again here.
             Some(_) if self.lasts.is_none() => return (ErrorCode::IllegalSaslState, None),
             Some((before, _)) if before != wanted => {
@@ -313,6 +317,18 @@ mod tests {
             assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
             assert!(login.frame_bytes(&large, 100 << 20).is_ok());
             assert_eq!(handshake(&mut login, "PLAIN", 1), 34, "once is enough");
+        });
+    }
+
+    #[test]
+    fn a_stranger_has_one_handshake() {
+        in_twin(async {
+            let mut login = login(0);
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
+            for mechanism in ["PLAIN".to_owned(), "x".repeat(30_000)] {
+                let turn = ask(&mut login, &SaslHandshakeRequest { mechanism }, 1);
+                assert!(matches!(&turn, Ok(Turn::Refused(_, why)) if why.len() < 100), "{turn:?}");
+            }
         });
     }
 

@@ -2,7 +2,7 @@
 
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
-use runtime::socket::Socket;
+use runtime::socket::{Socket, was_interrupted};
 use rustls::Connection as Session;
 use rustls::pki_types::CertificateDer;
 use std::cell::RefCell;
@@ -55,7 +55,12 @@ impl Stream {
             if !tls.session.borrow().is_handshaking() {
                 return Ok(stream);
             }
-            if stream.receive_more(tls).await? == 0 {
+            let received = stream.receive_more(tls).await;
+            // Silent connections are interrupted now and then; whoever shakes hands has a deadline of its own.
+            if received.as_ref().is_err_and(was_interrupted) {
+                continue;
+            }
+            if received? == 0 {
                 let why = "the other end hung up during the handshake; does this port speak TLS? (security.protocol)";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, why));
             }
@@ -196,7 +201,8 @@ impl Tls {
             let before = rest.len();
             session.read_tls(&mut rest)?;
             let read = before - rest.len();
-            buffer.take(read);
+            // Behind the other end's close_notify the session takes nothing: it would be offered for ever.
+            buffer.take(if read == 0 { before } else { read });
             let state = session.process_new_packets().map_err(broken)?;
             any = true;
             if state.plaintext_bytes_to_read() > 0 {

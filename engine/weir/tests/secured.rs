@@ -3,10 +3,12 @@
 
 mod common;
 
-use common::{Client, batch, fetch_all, weir};
+use common::{Broker, Client, batch, fetch_all, weir};
 use model::ErrorCode;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::fs::TemporaryDir;
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use std::io::Read as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -243,4 +245,32 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
     stranger.send(&[0; 20]);
     // An alert of TLS, which is no answer, or nothing.
     assert!(stranger.receive().is_none(), "without TLS nothing is said");
+}
+
+#[test]
+fn a_slow_handshake_ends_well_and_bytes_behind_the_end_of_tls_hold_up_nobody() {
+    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    certificates(dir.path());
+    let tls = format!("127.0.0.1:{}", free_port());
+    let listeners = format!("PLAINTEXT://127.0.0.1:0,SSL://{tls}");
+    let key = format!("--ssl.keystore.location={}/node.pem", dir.path().display());
+    let broker = Broker::start(&["--listeners", &listeners, &key, "--weir.shards=1"]);
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(dir.path().join("authority.pem")).unwrap()).unwrap();
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
+    let config = rustls::ClientConfig::builder_with_provider(provider.into());
+    let config = config.with_safe_default_protocol_versions().unwrap();
+    let config = config.with_root_certificates(roots).with_no_client_auth();
+    let name = "localhost".try_into().unwrap();
+    let mut session = rustls::ClientConnection::new(config.into(), name).unwrap();
+    let mut stranger = Client::connect(&tls);
+    std::thread::sleep(Duration::from_millis(2500));
+    session.complete_io(&mut stranger.stream).expect("it is waited for");
+    session.send_close_notify();
+    let mut last = Vec::new();
+    session.write_tls(&mut last).unwrap();
+    last.resize(12_000, 7);
+    stranger.send(&last);
+    let _ = stranger.stream.read_to_end(&mut Vec::new());
+    broker.client().create("t", 1);
 }

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, ControllerHere};
 use crate::network::listeners::Endpoint;
-use crate::observe::logging::{info, line};
+use crate::observe::logging::{info, line, warning_of};
 use quorum::{Handle, Settings};
 use runtime::socket::Listener;
 use runtime::threads::{self, RunningThread};
@@ -52,6 +52,7 @@ fn settings(
             balance_every_ms: here.balance_every_ms,
         },
         tell: Arc::new(|is_warning, text| line(if is_warning { "WARN" } else { "INFO" }, text)),
+        complain: |text| warning_of!(None, "{text}"),
     }
 }
 

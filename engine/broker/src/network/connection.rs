@@ -205,6 +205,11 @@ where
             }
             let payload = buffer.take(total).slice(PREFIX_BYTES..total);
             if !self.passes(&payload).await? {
+                self.large = None;
+                if !until_room(shard, socket, pipeline, ApiKey::SaslAuthenticate, false).await? {
+                    return Ok(None);
+                }
+                self.slice.rest().await;
                 continue;
             }
             let (key, mut request) = self.parse(payload)?;
@@ -467,7 +472,7 @@ async fn begin<F: Future<Output = Outcome>>(
     to_wait: Option<Held>,
     future: F,
 ) {
-    let mut place = pipeline.spare.borrow_mut().pop().unwrap_or_else(|| Box::pin(None));
+    let mut place = pipeline.take_place();
     place.as_mut().set(Some(future));
     pipeline.count(key, 1);
     let mut in_flight =
@@ -513,6 +518,11 @@ impl<F: Future<Output = Outcome>> Pipeline<F> {
 }
 
 impl<F> Pipeline<F> {
+    /// Memory for a request's future: that of one before, if there is any.
+    fn take_place(&self) -> Pin<Box<Option<F>>> {
+        self.spare.borrow_mut().pop().unwrap_or_else(|| Box::pin(None))
+    }
+
     /// Answers part of a login.
     fn answer(&self, frame: Vec<u8>) {
         if !frame.is_empty() {
@@ -526,7 +536,7 @@ impl<F> Pipeline<F> {
         let unsent = self.unsent_of(key);
         unsent.set(unsent.bytes() + bytes);
         self.count(key, 1);
-        let (future, outcome) = (Box::pin(None), Some(outcome));
+        let (future, outcome) = (self.take_place(), Some(outcome));
         self.waiting.borrow_mut().push_back(InFlight {
             future,
             outcome,
