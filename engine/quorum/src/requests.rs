@@ -6,6 +6,7 @@ use access::acl::{CLUSTER, Kind};
 use controller::Controller;
 use metadata::permitted::{InParts, Permits, Withheld, to_cluster};
 use model::ErrorCode;
+use wire::ApiKey;
 use wire::messages::*;
 
 /// A request that only the active controller can answer.
@@ -37,7 +38,13 @@ pub(crate) async fn decide<R: Decided>(node: &Node, asked: &R) -> R::Answer {
 
 /// The same for somebody whose rights are looked at.
 pub(crate) async fn decide_for<R: Decided>(node: &Node, who: &Who, mut asked: R) -> R::Answer {
-    let Some(guard) = &node.settings.guard else { return decide(node, &asked).await };
+    let Some(guard) = &node.settings.guard else {
+        // Brokers without an authorizer refuse to serve a cluster that has rules.
+        if matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
+            return asked.refused(ErrorCode::SecurityDisabled.code());
+        }
+        return decide(node, &asked).await;
+    };
     let looked_at = node.decide(|controller| {
         let state = controller.state();
         let may = |operation, kind, name: &str| {

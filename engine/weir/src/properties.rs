@@ -123,6 +123,7 @@ fn without_controllers(found: &mut BTreeMap<String, String>) {
     if roles.split(',').any(|role| role.trim() == "controller") {
         return;
     }
+    let is_member = !roles.is_empty();
     let Some(controllers) = found.remove("controller.listener.names") else { return };
     let controllers: Vec<String> =
         controllers.split(',').map(|name| name.trim().to_uppercase()).collect();
@@ -130,11 +131,14 @@ fn without_controllers(found: &mut BTreeMap<String, String>) {
         let name = entry.split_once(end).map_or(PLAINTEXT, |(name, _)| name);
         controllers.contains(&name.trim().to_uppercase())
     };
-    for (setting, end) in [
-        ("listeners", "://"),
-        ("advertised.listeners", "://"),
-        ("listener.security.protocol.map", ":"),
-    ] {
+    let mut lists = vec![("listeners", "://"), ("advertised.listeners", "://")];
+    if is_member {
+        // It reaches the controllers by the first, in the protocol of that one.
+        found.insert("controller.listener.names".to_owned(), controllers[0].clone());
+    } else {
+        lists.push(("listener.security.protocol.map", ":"));
+    }
+    for (setting, end) in lists {
         let Some(list) = found.get_mut(setting) else { continue };
         let left: Vec<&str> = list.split(',').filter(|entry| !is_controller(entry, end)).collect();
         *list = left.join(",");
@@ -162,6 +166,16 @@ mod tests {
         assert_eq!(found["listeners"], "PLAINTEXT://:9092,CONTROLLER://:9093");
         let alone = combined.replace(",2@b:9093", "");
         assert!(!pairs(&alone).contains_key("process.roles"));
+    }
+
+    #[test]
+    fn a_broker_knows_what_its_controllers_speak() {
+        let found = pairs(
+            "process.roles=broker\ncontroller.listener.names=QUORUM,OLD\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,QUORUM:SSL\n",
+        );
+        assert_eq!(found["controller.listener.names"], "QUORUM");
+        assert_eq!(found["listener.security.protocol.map"], "PLAINTEXT:PLAINTEXT,QUORUM:SSL");
     }
 
     #[test]

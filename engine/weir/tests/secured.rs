@@ -3,8 +3,9 @@
 
 mod common;
 
+use common::sharer::Sharer;
 use common::{Broker, Client, batch, fetch_all, weir};
-use model::ErrorCode;
+use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::fs::TemporaryDir;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
@@ -13,10 +14,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
-use wire::messages::{
-    AclCreation, AddRaftVoterRequest, AddRaftVoterResponse, CreateAclsRequest, CreateAclsResponse,
-    InitProducerIdRequest, InitProducerIdResponse,
-};
+use wire::messages::*;
 
 const TOPIC: i8 = 2;
 const READ: i8 = 3;
@@ -273,4 +271,74 @@ fn a_slow_handshake_ends_well_and_bytes_behind_the_end_of_tls_hold_up_nobody() {
     stranger.send(&last);
     let _ = stranger.stream.read_to_end(&mut Vec::new());
     broker.client().create("t", 1);
+}
+
+/// `weir acl`, by somebody who has not logged in.
+fn acl(broker: &Broker, words: &str) -> (bool, String) {
+    let words = format!("acl {words} -b {}", broker.address);
+    admin(&words.split(' ').collect::<Vec<_>>(), Path::new("/dev/null"))
+}
+
+#[test]
+fn a_cluster_without_an_authorizer_takes_no_rule() {
+    let broker = Broker::start(&["--process.roles", "broker,controller"]);
+    let (done, said) = acl(&broker, "allow User:a read --topic t");
+    assert!(!done && said.contains("SECURITY_DISABLED"), "{said}");
+    broker.client().create("t", 1);
+}
+
+#[test]
+fn no_side_way_leads_to_a_topic_that_is_denied() {
+    let mut broker = Broker::start(&[
+        "--authorizer.class.name=StandardAuthorizer",
+        "--allow.everyone.if.no.acl.found=true",
+    ]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let mut sharer = Sharer::join(broker.client(), "g", "m", "t");
+    sharer.fetch(Vec::new());
+    assert_eq!(client.produce("t", -1, &batch(1, 10)), Some((0, 0)));
+    // Without its id nobody can tell whose transaction it is.
+    let mut builder = BatchBuilder::default();
+    builder.begin(0);
+    builder.set_producer(Producer { id: ProducerId(1), epoch: 0 }, 0, true);
+    builder.push(0, None, None, &[]);
+    let (error, _) = client.produce("t", -1, builder.finish(Compression::None)).unwrap();
+    assert_eq!(error, ErrorCode::TransactionalIdAuthorizationFailed.code());
+
+    assert!(acl(&broker, "deny User:* all --topic t").0);
+    let denied = ErrorCode::TopicAuthorizationFailed.code();
+    let (group_id, member_id) = (Some("g".to_owned()), Some("m".to_owned()));
+    let asked = ShareFetchRequest {
+        group_id,
+        member_id,
+        share_session_epoch: 1,
+        max_records: 9,
+        ..Default::default()
+    };
+    let answer: ShareFetchResponse = sharer.client.ask(&asked, 2);
+    let told = &answer.responses[0].partitions[0];
+    assert_eq!((told.error_code, told.records.len()), (denied, 0), "its session has the topic");
+    let asked = ShareGroupDescribeRequest { group_ids: vec!["g".to_owned()], ..Default::default() };
+    let answer: ShareGroupDescribeResponse = client.ask(&asked, 1);
+    assert_eq!((answer.groups[0].error_code, answer.groups[0].members.len()), (denied, 0));
+    let groups = vec![ShareOffsetsGroup { group_id: "g".to_owned(), topics: None }];
+    let answer: DescribeShareGroupOffsetsResponse =
+        client.ask(&DescribeShareGroupOffsetsRequest { groups }, 1);
+    assert!(answer.groups[0].topics.is_empty(), "{answer:?}");
+    let reads = Subtopology { source_topics: vec!["t".to_owned()], ..Default::default() };
+    let topology = Some(Topology { epoch: 0, subtopologies: vec![reads] });
+    let asked =
+        StreamsGroupHeartbeatRequest { group_id: "s".to_owned(), topology, ..Default::default() };
+    let answer: StreamsGroupHeartbeatResponse = client.ask(&asked, 0);
+    assert_eq!(answer.error_code, denied);
+
+    // Nor does a setting that was forgotten.
+    let _ = (broker.child.kill(), broker.child.wait());
+    let mut again =
+        weir(&["--listen", "127.0.0.1:0", "--data-dir", broker.dir.path().to_str().unwrap()]);
+    let mut again = Running(again.stderr(Stdio::piped()).spawn().unwrap());
+    until("it refuses to start", || again.0.try_wait().unwrap().is_some());
+    let said = std::io::read_to_string(again.0.stderr.take().unwrap()).unwrap();
+    assert!(said.contains("authorizer.class.name"), "{said}");
 }

@@ -73,6 +73,15 @@ impl Rights {
         allowed(self.may(operation, Kind::Topic, name), ErrorCode::TopicAuthorizationFailed)
     }
 
+    /// Whether it may know of all these topics.
+    pub(crate) fn see_topics<'n>(
+        &self,
+        names: impl Iterator<Item = &'n String>,
+    ) -> Result<(), ErrorCode> {
+        let mut names = names.take_while(|_| self.are_bounded());
+        names.try_for_each(|name| self.topic(Operation::Describe, name))
+    }
+
     pub(crate) fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
         allowed(self.may(operation, Kind::Group, id), ErrorCode::GroupAuthorizationFailed)
     }

@@ -201,11 +201,7 @@ impl Observer {
         if me.is_none_or(|me| me.epoch != node.broker_epoch()) {
             return Ok(());
         }
-        if node.config.guard.is_none() && !cluster.secured.acls.is_empty() {
-            let why = "the cluster has ACLs, which this broker does not enforce without authorizer.class.name: it would let \
-                       everybody in";
-            return Err(Failure::Stays(why.to_owned()));
-        }
+        node.check_enforces(&cluster.secured).map_err(Failure::Stays)?;
         let (set, before) = (&node.config.set, self.shard.image());
         let last = self.log.applied() - 1;
         let (image, unknown) = MetadataImage::of_cluster(cluster, last, node.id(), set, &before);

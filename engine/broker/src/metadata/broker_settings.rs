@@ -1,7 +1,7 @@
 //! The broker's settings as programs ask for them: Kafka's names, types and sources; beside our own settings those that
 //! say how this broker is, whatever anybody sets.
 
-use crate::config::{Kind, SETTINGS, Setting};
+use crate::config::{Kind, SETTINGS, Setting, of_listener};
 use crate::network::listeners::Endpoint;
 use crate::shard::node::{Node, ServedListener};
 use metadata::image::MetadataImage;
@@ -88,6 +88,17 @@ fn endpoints(listeners: &[ServedListener], of: impl Fn(&ServedListener) -> &Endp
     each.join(",")
 }
 
+/// Whether nobody is told what controllers have set. Of a text whose setting is unknown here that cannot be ruled out.
+fn is_secret(name: &str, value: &str) -> bool {
+    match SETTINGS.iter().find(|setting| setting.name == name).or_else(|| of_listener(name)) {
+        Some(known) => matches!(known.kind, Kind::Secret(_)),
+        None => {
+            let is_text = value.parse::<f64>().is_err() && value.parse::<bool>().is_err();
+            is_text || ["password", "secret", "key"].iter().any(|word| name.contains(word))
+        }
+    }
+}
+
 /// Puts in what was set while the broker ran.
 fn put_dynamic(entries: &mut Vec<DescribeConfigsEntry>, image: &MetadataImage, synonyms: bool) {
     for (name, set) in &image.dynamic {
@@ -96,7 +107,7 @@ fn put_dynamic(entries: &mut Vec<DescribeConfigsEntry>, image: &MetadataImage, s
         entry.name.clone_from(name);
         entry.config_source = if set.is_own { DYNAMIC_BROKER } else { DYNAMIC_ALL_BROKERS };
         entry.read_only = false;
-        entry.is_sensitive = name.ends_with("password") || name.ends_with("jaas.config");
+        entry.is_sensitive = is_secret(name, &set.value);
         entry.value = Some(set.value.clone()).filter(|_| !entry.is_sensitive);
         if synonyms {
             let (name, value, source) = (name.clone(), entry.value.clone(), entry.config_source);
@@ -171,6 +182,14 @@ pub(crate) fn all(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_and_unknown_texts_are_not_told() {
+        assert!(is_secret("listener.name.outside.ssl.keystore.key", "-----BEGIN"));
+        assert!(is_secret("some.plugin.token", "abc") && is_secret("some.password", "1234"));
+        assert!(!is_secret("log.cleanup.policy", "compact"));
+        assert!(!is_secret("leader.replication.throttled.rate", "1000"));
+    }
 
     #[test]
     fn no_setting_is_told_twice() {

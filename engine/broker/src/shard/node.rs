@@ -157,6 +157,18 @@ impl Node {
         self.raised_epoch.store(to.0, Ordering::Relaxed);
     }
 
+    /// Whether the rules that there are count here.
+    ///
+    /// # Errors
+    /// They would not.
+    pub(crate) fn check_enforces(&self, secured: &Secured) -> Result<(), String> {
+        let why = "there are ACLs, which this broker does not enforce without authorizer.class.name: it would let \
+                   everybody in; set that to StandardAuthorizer, and remove the ACLs first if they are to go";
+        (self.config.guard.is_some() || secured.acls.is_empty())
+            .then_some(())
+            .ok_or_else(|| why.to_owned())
+    }
+
     /// What all shards see of the catalog that a start found.
     ///
     /// # Errors
@@ -170,6 +182,7 @@ impl Node {
         }
         let (none, set) = (MetadataImage::default(), &self.config.set);
         let secured = Arc::new(Secured::read(&catalog.secured)?);
+        self.check_enforces(&secured)?;
         let Catalog { topics, groups, .. } = catalog;
         Ok(MetadataImage::new(topics, groups, secured, set, self.alone(), &none))
     }

@@ -211,3 +211,17 @@ message! {
         groups: Vec<DescribedStreamsGroup> = Vec::new(), _,
     }
 }
+
+macro_rules! with_topics {
+    ($($part:ty),*) => {$(
+        impl $part {
+            /// All that it reads and writes, by name.
+            pub fn topics(&self) -> impl Iterator<Item = &String> {
+                let own = self.state_changelog_topics.iter().chain(&self.repartition_source_topics);
+                let named = self.source_topics.iter().chain(&self.repartition_sink_topics);
+                named.chain(own.map(|topic| &topic.name))
+            }
+        }
+    )*};
+}
+with_topics!(Subtopology, DescribedSubtopology);

@@ -47,9 +47,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     }
     let image = shard.image();
     let rights = Rights::of(request, || Arc::clone(&image));
-    if let Some(Err(error)) =
-        produce.transactional_id.map(|id| rights.transactional_id(Operation::Write, id))
-    {
+    if let Err(error) = check_transactional(&rights, &produce) {
         let refused = vec![ProduceResult::refused(error, None); partitions];
         return Ok(outcome(shard, request, &produce, &refused));
     }
@@ -57,7 +55,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let proofs = match &turn {
         Some(turn) => {
             turn.come().await;
-            prove_all(shard, &produce, request.version).await
+            prove_all(shard, &rights, &produce, request.version).await
         }
         None => Proofs::default(),
     };
@@ -101,6 +99,21 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     open.give_back(results);
     shard.stages().ended(Stage::Produce, began);
     Ok(outcome)
+}
+
+/// Whether its sender may write in the transaction that its batches are part of. One that names none could be anybody's.
+fn check_transactional(rights: &Rights, produce: &ProduceRequest<'_>) -> Result<(), ErrorCode> {
+    let is_transactional = |asked: ProducePartition<'_>| {
+        let first = RecordBatch::split_first(asked.records.unwrap_or_default());
+        first.is_ok_and(|(batch, _)| batch.is_transactional())
+    };
+    match produce.transactional_id {
+        Some(id) => rights.transactional_id(Operation::Write, id),
+        None if rights.are_bounded() && produce.partitions().any(is_transactional) => {
+            Err(ErrorCode::TransactionalIdAuthorizationFailed)
+        }
+        None => Ok(()),
+    }
 }
 
 /// Until when a producer waits for others that are to have its records, too.
@@ -355,11 +368,17 @@ impl Appending<'_> {
 
 /// The coordinator's word on the partitions of a transactional request that need it. What is wrong
 /// with a partition otherwise is found later.
-async fn prove_all(shard: &Rc<Shard>, produce: &ProduceRequest<'_>, version: i16) -> Proofs {
+async fn prove_all(
+    shard: &Rc<Shard>,
+    rights: &Rights,
+    produce: &ProduceRequest<'_>,
+    version: i16,
+) -> Proofs {
     let targets: Vec<Target> = {
         let image = shard.image();
         let target = |(index, asked): (usize, ProducePartition<'_>)| {
-            let (_, id) = resolve(&image, &asked).ok()?;
+            let (topic, id) = resolve(&image, &asked).ok()?;
+            rights.topic(Operation::Write, &topic.name).ok()?;
             let (batch, _) = RecordBatch::split_first(asked.records?).ok()?;
             let producer = batch.producer().filter(|_| batch.is_transactional())?;
             Some(Target { index: index as u32, id, producer })

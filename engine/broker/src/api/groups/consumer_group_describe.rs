@@ -32,6 +32,12 @@ impl ShownGroup for DescribedConsumerGroup {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }
 
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        let assigned =
+            self.members.iter().flat_map(|one| [&one.assignment, &one.target_assignment]);
+        assigned.flat_map(|all| &all.topic_partitions).map(|topic| &topic.topic_name)
+    }
+
     fn bytes(&self) -> usize {
         let assignment = |assignment: &DescribedAssignment| {
             let topics = assignment.topic_partitions.iter();

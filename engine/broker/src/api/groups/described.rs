@@ -16,6 +16,8 @@ pub(crate) trait ShownGroup: Default + Send + 'static {
     fn head(&mut self) -> (&mut i16, &mut String, &mut i32);
     /// What it takes in the answer, about.
     fn bytes(&self) -> usize;
+    /// The topics that it tells of.
+    fn topics(&self) -> impl Iterator<Item = &String>;
 }
 
 /// All of them, in the order asked for.
@@ -40,7 +42,7 @@ pub(crate) async fn describe_each<G: ShownGroup>(
         let mut group = match step.await {
             _ if may.is_err() => refused(may.unwrap_err()),
             _ if id.is_empty() => refused(ErrorCode::InvalidGroupId),
-            Ok(group) => group,
+            Ok(group) => rights.see_topics(group.topics()).map(|()| group).unwrap_or_else(refused),
             Err(error) => refused(error),
         };
         let (error_code, group_id, operations) = group.head();

@@ -64,12 +64,14 @@ async fn describe(
         None => known
             .iter()
             .filter_map(|(id, all)| Some((image.by_id.get(id)?.name.to_string(), *id, all.clone())))
+            .filter(|(name, ..)| rights.topic(Operation::Describe, name).is_ok())
             .collect(),
     };
     let known: BTreeMap<TopicId, Vec<i32>> = known.into_iter().collect();
     let mut shown = ShareOffsetsGroupResponse { group_id, ..Default::default() };
     for (topic_name, topic_id, indexes) in wanted {
         let may = rights.topic(Operation::Describe, &topic_name);
+        let topic_id = may.map_or(TopicId::ZERO, |()| topic_id);
         size.add(40 + topic_name.len() + 40 * indexes.len()).await?;
         let mut told = Vec::new();
         for index in indexes {

@@ -71,7 +71,10 @@ async fn fetch(
         return Err((ErrorCode::InvalidRequest, why));
     }
     let epoch = asked.share_session_epoch;
-    let partitions = session(shares, request, &member, epoch, &named)?;
+    let mut partitions = session(shares, request, &member, epoch, &named)?;
+    if epoch != ENDS {
+        named.refuse_unreadable(&rights, &shares.image(), &mut partitions);
+    }
     let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
@@ -143,6 +146,23 @@ pub(super) struct Named {
 }
 
 impl Named {
+    /// A session outlasts the right to read what is in it, and may be somebody else's.
+    fn refuse_unreadable(
+        &mut self,
+        rights: &Rights,
+        image: &MetadataImage,
+        of_session: &mut Vec<TopicPartition>,
+    ) {
+        let mut refused = BTreeMap::from_iter(rights.take_out(of_session, |rights, id| {
+            let topic = image.by_id.get(&id.topic_id);
+            topic.map_or(Ok(()), |topic| rights.topic(Operation::Read, &topic.name))
+        }));
+        for named in &self.unknown {
+            refused.remove(&named.id);
+        }
+        self.unknown.extend(refused.into_iter().map(|(id, error)| Given::nothing(id, error)));
+    }
+
     pub(super) fn read(
         rights: &Rights,
         all: Arc<MetadataImage>,

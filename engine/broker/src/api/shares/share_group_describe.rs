@@ -31,6 +31,11 @@ impl ShownGroup for DescribedShareGroup {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }
 
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        let assigned = self.members.iter().flat_map(|one| &one.assignment.topic_partitions);
+        assigned.map(|topic| &topic.topic_name)
+    }
+
     fn bytes(&self) -> usize {
         let member = |member: &DescribedShareMember| {
             let topics = member.subscribed_topic_names.iter().map(|name| 2 + name.len());

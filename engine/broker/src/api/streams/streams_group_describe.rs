@@ -30,6 +30,11 @@ impl ShownGroup for DescribedStreamsGroup {
         (&mut self.error_code, &mut self.group_id, &mut self.authorized_operations)
     }
 
+    fn topics(&self) -> impl Iterator<Item = &String> {
+        let parts = self.topology.iter().flat_map(|topology| &topology.subtopologies).flatten();
+        parts.flat_map(DescribedSubtopology::topics)
+    }
+
     fn bytes(&self) -> usize {
         let tasks = |tasks: &DescribedTasks| -> usize {
             let by_role = [&tasks.active_tasks, &tasks.standby_tasks, &tasks.warmup_tasks];

@@ -9,7 +9,7 @@ use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, InternalTopic, StreamsGroupHeartbeatRequest,
-    StreamsGroupHeartbeatResponse,
+    StreamsGroupHeartbeatResponse, Subtopology,
 };
 
 /// When a member comes again whose topics were made just now.
@@ -21,7 +21,10 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<StreamsGroupHeartbeatResponse, WireError> {
     let asked = read::<StreamsGroupHeartbeatRequest>(request)?;
-    if let Err(error) = groups.rights(request).group(Operation::Read, &asked.group_id) {
+    let rights = groups.rights(request);
+    let parts = asked.topology.iter().flat_map(|topology| &topology.subtopologies);
+    let may = rights.group(Operation::Read, &asked.group_id);
+    if let Err(error) = may.and_then(|()| rights.see_topics(parts.flat_map(Subtopology::topics))) {
         return Ok(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
             status: Some(Vec::new()),
@@ -41,8 +44,7 @@ pub(crate) async fn handle(
         return Ok(response);
     }
     let mut missing: Vec<_> = missing.into_iter().map(wanted).collect();
-    let may_not =
-        groups.rights(request).take_out(&mut missing, |rights, new| rights.create_topic(&new.name));
+    let may_not = rights.take_out(&mut missing, |rights, new| rights.create_topic(&new.name));
     let mut not_made = make_for_client(topics, &missing).await;
     let refused =
         |(new, error): (CreatableTopic, ErrorCode)| (new.name, (error, error.meaning().to_owned()));
