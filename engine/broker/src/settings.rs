@@ -164,6 +164,18 @@ settings! {
     "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
     "Memory per shard for the keys of the log that is being compacted, 32 bytes each; if they do not fit, \
      it takes more passes";
+    "log.cleaner.delete.retention.ms" = "86400000", OfTopics("MS"),
+    "How long compaction keeps tombstones; topics may set delete.retention.ms";
+    "log.cleaner.max.compaction.lag.ms" = "9223372036854775807", OfTopics("MS"),
+    "Replaced records are compacted away after about this long; topics may set max.compaction.lag.ms";
+    "log.cleaner.min.cleanable.ratio" = "0.5", OfTopics("RATIO"),
+    "A log is compacted once this part of it was not yet; topics may set min.cleanable.dirty.ratio";
+    "log.cleaner.min.compaction.lag.ms" = "0", OfTopics("MS"),
+    "Younger records are not compacted; topics may set min.compaction.lag.ms";
+    "log.message.timestamp.after.max.ms" = "3600000", OfTopics("MS"),
+    "Records further ahead of the clock are refused; topics may set message.timestamp.after.max.ms";
+    "log.message.timestamp.before.max.ms" = "9223372036854775807", OfTopics("MS"),
+    "Records further behind the clock are refused; topics may set message.timestamp.before.max.ms";
     "compression.type" = "producer", OfTopics("CODEC"),
     "Codec that batches are kept in: producer (as sent), uncompressed, gzip, snappy, lz4 or zstd; topics \
      may set compression.type";
@@ -310,7 +322,8 @@ settings! {
     "broker.session.timeout.ms" = "9000", Int("MS", 10, INT_MAX),
     "A broker that is silent for so long leads nothing any more; set on controllers";
     "default.replication.factor" = "1", Int("N", 1, i16::MAX as i64),
-    "Copies of a topic that is created without saying how many; set on controllers";
+    "Copies of a topic that is created without saying how many; set on controllers, or on a broker for topics \
+     that it has made because a client uses them";
     "auto.leader.rebalance.enable" = "true", Flag,
     "Whether leadership goes back to the first replicas by itself; set on controllers";
     "leader.imbalance.check.interval.seconds" = "300", Long("S", 1, 1 << 40),

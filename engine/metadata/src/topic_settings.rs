@@ -156,7 +156,7 @@ topic_settings! {
         "Codec that batches are kept in; producer: as they were sent";
     "compression.zstd.level", None, "3", Kind::Number(-131_072, 22),
         "Without effect, as compression.gzip.level";
-    "delete.retention.ms", None, "86400000", Kind::Number(0, MAX),
+    "delete.retention.ms", Some("log.cleaner.delete.retention.ms"), "86400000", Kind::Number(0, MAX),
         "How long compaction keeps tombstones, and markers of transactions without records";
     TAKES_DEAD_LETTERS, None, "false", Kind::Flag,
         "Whether share groups may have the topic as their dead letter queue";
@@ -175,7 +175,7 @@ topic_settings! {
         "The same of those who are copied: leader.replication.throttled.rate";
     "local.retention.bytes", None, "-2", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
     "local.retention.ms", None, "-2", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
-    "max.compaction.lag.ms", None, NEVER, Kind::Number(1, MAX),
+    "max.compaction.lag.ms", Some("log.cleaner.max.compaction.lag.ms"), NEVER, Kind::Number(1, MAX),
         "A record that is not the newest of its key is compacted away after about this long";
     "max.decompressed.message.bytes", None, "2147483639", Kind::Number(1, 2_147_483_639),
         "Without effect: one bound holds for what any batch takes decompressed";
@@ -183,16 +183,16 @@ topic_settings! {
         "Largest record batch, header included";
     "message.format.version", None, "3.0-IV1", Kind::Version,
         "Without effect: records are kept in format 2, which every client since 0.11 speaks";
-    "message.timestamp.after.max.ms", None, "3600000", Kind::Number(0, MAX),
+    "message.timestamp.after.max.ms", Some("log.message.timestamp.after.max.ms"), "3600000", Kind::Number(0, MAX),
         "A batch with a CreateTime further ahead of the broker's clock is refused";
-    "message.timestamp.before.max.ms", None, NEVER, Kind::Number(0, MAX),
+    "message.timestamp.before.max.ms", Some("log.message.timestamp.before.max.ms"), NEVER, Kind::Number(0, MAX),
         "A batch with a CreateTime further behind the broker's clock is refused";
     "message.timestamp.type", Some("log.message.timestamp.type"), "CreateTime",
         Kind::Word(&["CreateTime", "LogAppendTime"]),
         "Whose timestamps records carry: their producer's, or the broker's at the append";
-    "min.cleanable.dirty.ratio", None, "0.5", Kind::Ratio,
+    "min.cleanable.dirty.ratio", Some("log.cleaner.min.cleanable.ratio"), "0.5", Kind::Ratio,
         "A log is compacted once this part of its closed files was not yet";
-    "min.compaction.lag.ms", None, "0", Kind::Number(0, MAX),
+    "min.compaction.lag.ms", Some("log.cleaner.min.compaction.lag.ms"), "0", Kind::Number(0, MAX),
         "Records written more recently than this are not compacted";
     "min.insync.replicas", Some("min.insync.replicas"), "1", Kind::Number(1, i32::MAX as i64),
         "Replicas that must be in sync for acks=all";

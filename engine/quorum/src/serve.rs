@@ -438,7 +438,8 @@ fn api_versions(is_known: bool) -> ApiVersionsResponse {
     };
     let error = if is_known { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
     // Apache Kafka's controllers ask for this before they give a vote.
-    let by_records = Feature { name: "kraft.version".to_owned(), min_level: 0, level: 1 };
+    let by_records =
+        Feature { name: "kraft.version".to_owned(), min_level: 0, max_level: 1, level: 1 };
     ApiVersionsResponse {
         error_code: error.code(),
         features: vec![by_records],

@@ -169,6 +169,8 @@ fn principal_of(request: &Request) -> Vec<u8> {
 /// Has the controller make topics that this broker needs for a client; returns why others are not made.
 pub(crate) async fn create_topics(shard: &Rc<Shard>, new: &[NewTopic]) -> Vec<Result<(), Refusal>> {
     let member = shard.node.config.member.as_ref().expect("only members ask controllers");
+    let set_here = shard.node.config.set.get("default.replication.factor");
+    let set_here = set_here.and_then(|copies| copies.parse().ok());
     let topic = |new: &NewTopic| {
         let internal = member.internal_topics.get(&*new.name);
         let in_sync_min = internal.and_then(|internal| internal.in_sync_min);
@@ -177,8 +179,8 @@ pub(crate) async fn create_topics(shard: &Rc<Shard>, new: &[NewTopic]) -> Vec<Re
         CreatableTopic {
             name: new.name.to_string(),
             num_partitions: Some(new.partitions),
-            // Of others the controllers know how many.
-            replication_factor: internal.map(|internal| internal.replication_factor),
+            // Else the controllers know how many.
+            replication_factor: internal.map(|internal| internal.replication_factor).or(set_here),
             assignments: Vec::new(),
             configs: all
                 .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })

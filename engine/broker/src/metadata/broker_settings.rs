@@ -18,22 +18,15 @@ const STRING: i8 = 2;
 const INT: i8 = 3;
 const SHORT: i8 = 4;
 const LONG: i8 = 5;
-const DOUBLE: i8 = 6;
 const LIST: i8 = 7;
 const PASSWORD: i8 = 9;
 
 /// What is asked for of every Kafka broker and cannot be set here: name, type, value.
-const FIXED: [(&str, i8, Option<&str>); 14] = [
+const FIXED: [(&str, i8, Option<&str>); 8] = [
     ("controlled.shutdown.enable", BOOLEAN, Some("true")),
     ("delete.topic.enable", BOOLEAN, Some("true")),
-    ("log.cleaner.delete.retention.ms", LONG, Some("86400000")),
     ("log.cleaner.enable", BOOLEAN, Some("true")),
-    ("log.cleaner.max.compaction.lag.ms", LONG, Some("9223372036854775807")),
-    ("log.cleaner.min.cleanable.ratio", DOUBLE, Some("0.5")),
-    ("log.cleaner.min.compaction.lag.ms", LONG, Some("0")),
     ("log.cleaner.threads", INT, Some("1")),
-    ("log.message.timestamp.after.max.ms", LONG, Some("3600000")),
-    ("log.message.timestamp.before.max.ms", LONG, Some("9223372036854775807")),
     ("log.retention.hours", INT, Some("168")),
     ("log.retention.minutes", INT, None),
     ("log.roll.hours", INT, Some("168")),

@@ -271,9 +271,7 @@ impl Letters<'_> {
                 Ok(()) => break,
                 Err(refused) => refused,
             };
-            let is_passing =
-                matches!(error, ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower);
-            if !is_passing || tries == TRIES {
+            if !error.is_retriable() || tries == TRIES {
                 let why = why.unwrap_or(error.meaning());
                 return Err(format!("topic {}: {why}", self.queue.name));
             }

@@ -26,7 +26,9 @@ pub struct Feature {
     pub name: String,
     /// The lowest level that could be in force.
     pub min_level: i16,
-    /// The level that is in force, also the highest that could be.
+    /// The highest.
+    pub max_level: i16,
+    /// The level that is in force; 0: it is off.
     pub level: i16,
 }
 
@@ -63,7 +65,7 @@ fn in_force(reader: &mut Reader<'_>) -> Result<Vec<Feature>, WireError> {
         let name = reader.string(true)?.unwrap_or_default().to_owned();
         let (level, min_level) = (reader.i16()?, reader.i16()?);
         reader.skip_tags(true)?;
-        features.push(Feature { name, min_level, level });
+        features.push(Feature { name, min_level, max_level: level, level });
     }
     Ok(features)
 }
@@ -86,15 +88,16 @@ impl Field for ApiVersionsResponse {
             let mut bytes = Vec::new();
             put_count(&mut bytes, Some(supported.len()), true);
             for feature in supported {
-                put_levels(&mut bytes, feature, feature.min_level, feature.level);
+                put_levels(&mut bytes, feature, feature.min_level, feature.max_level);
             }
             tag(TAG_SUPPORTED, bytes);
         }
         if !self.features.is_empty() {
             tag(TAG_EPOCH, self.features_epoch.to_be_bytes().to_vec());
             let mut bytes = Vec::new();
-            put_count(&mut bytes, Some(self.features.len()), true);
-            for feature in &self.features {
+            let in_force = self.features.iter().filter(|feature| feature.level > 0);
+            put_count(&mut bytes, Some(in_force.clone().count()), true);
+            for feature in in_force {
                 // Here the highest comes first.
                 put_levels(&mut bytes, feature, feature.level, feature.level);
             }
@@ -146,7 +149,7 @@ mod tests {
     #[test]
     fn features_are_read_by_an_independent_codec() {
         let name = "transaction.version".to_owned();
-        let features = vec![Feature { name, min_level: 0, level: 2 }];
+        let features = vec![Feature { name, min_level: 0, max_level: 3, level: 2 }];
         let ours = ApiVersionsResponse { features, ..Default::default() };
         for version in 0..=4 {
             let mut bytes = Vec::new();
@@ -155,7 +158,7 @@ mod tests {
             let read = theirs::ApiVersionsResponse::decode(&mut rest, version).unwrap();
             assert!(rest.is_empty(), "v{version}");
             let supported = read.supported_features.first().map(|f| (f.min_version, f.max_version));
-            assert_eq!(supported, (version >= 4).then_some((0, 2)), "v{version}");
+            assert_eq!(supported, (version >= 4).then_some((0, 3)), "v{version}");
             let level = read.finalized_features.first().map(|f| f.max_version_level);
             assert_eq!(level, (version >= 3).then_some(2), "v{version}");
             let again = ApiVersionsResponse::decode(&mut Reader::new(&bytes), version).unwrap();

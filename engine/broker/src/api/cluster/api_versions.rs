@@ -6,6 +6,7 @@
 use crate::api::rooms::Topics;
 use crate::network::answer::read;
 use crate::network::request::Request;
+use metadata::features::FEATURES;
 use metadata::image::MetadataImage;
 use model::ErrorCode;
 use wire::WireError;
@@ -14,7 +15,12 @@ use wire::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Featur
 
 /// The features there are: groups of the consumer protocol (KIP-848), share groups (KIP-932), streams groups (KIP-1071), and one that tells clients of KIP-890 to use it.
 pub(crate) fn features() -> Vec<Feature> {
-    let feature = |name: &str, level| Feature { name: name.to_owned(), min_level: 0, level };
+    let feature = |name: &str, level| Feature {
+        name: name.to_owned(),
+        min_level: 0,
+        max_level: level,
+        level,
+    };
     vec![
         feature("group.version", 1),
         feature("share.version", 2),
@@ -29,12 +35,13 @@ fn features_of(image: &MetadataImage) -> (Vec<Feature>, i64) {
     if levels.is_empty() {
         return (features(), 0);
     }
-    let feature = |(name, level): (&String, &i16)| Feature {
-        name: name.clone(),
-        min_level: 0,
-        level: *level,
+    let feature = |&(name, min_level, max_level): &(&str, i16, i16)| {
+        let level = levels.get(name).copied().unwrap_or(0);
+        Feature { name: name.to_owned(), min_level, max_level, level }
     };
-    (levels.iter().map(feature).collect(), *since)
+    // The level of that one is the quorum's own, and no part of the metadata: it must not be told as off.
+    let known = FEATURES.iter().filter(|(name, ..)| *name != "kraft.version");
+    (known.map(feature).collect(), *since)
 }
 
 fn range_of(topics: Topics<'_>, api: &Api) -> Option<ApiVersion> {
