@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::network::listeners::Endpoint;
 use crate::observe::logging::{error, info, warning};
 use std::path::Path;
+use storage::LeftTails;
 use storage::directory::data_dirs::{Found, FoundDir};
 use storage::directory::notes::{self, COPY_OF, MEMBER_OF};
 
@@ -70,5 +71,12 @@ pub(crate) fn tell_found(found: &Found) {
                 replay.partitions.len()
             );
         }
+    }
+}
+
+/// Says what the last process had in memory only.
+pub(crate) fn tell_left(left: &LeftTails) {
+    if left.bytes() > 0 {
+        info!("the last process left {} bytes in memory", left.bytes());
     }
 }

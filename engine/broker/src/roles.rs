@@ -29,6 +29,10 @@ pub struct MemberOf {
     pub heartbeat_every: Duration,
     /// After so long without all that there is a follower is not in sync.
     pub lag_ms_max: u64,
+    /// A follower that holds up the others for so long is not, either; `None`: it may.
+    pub slow_after: Option<Duration>,
+    /// After so long without a heartbeat the controllers take this broker for gone.
+    pub session: Duration,
     /// How often it notes what is committed.
     pub note_committed_every: Duration,
     /// How the topics are made that coordinators need, by name.
@@ -252,6 +256,8 @@ impl Values {
         let by = "sasl.mechanism.inter.broker.protocol";
         // A cluster that begins with few nodes has no more for a while.
         let copies_max = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
+        let time = |name| Duration::from_millis(self.number(name) as u64);
+        let heartbeat_every = time("broker.heartbeat.interval.ms");
         Ok(Some(MemberOf {
             controllers: servers.join(","),
             listener: listener.name.clone(),
@@ -259,13 +265,12 @@ impl Values {
             to_controllers,
             rack: (!rack.is_empty()).then(|| rack.to_owned()),
             sends_to_nearest: self.sends_to_nearest()?,
-            heartbeat_every: Duration::from_millis(
-                self.number("broker.heartbeat.interval.ms") as u64
-            ),
+            heartbeat_every,
             lag_ms_max: self.number("replica.lag.time.max.ms") as u64,
-            note_committed_every: Duration::from_millis(
-                self.number("replica.high.watermark.checkpoint.interval.ms") as u64,
-            ),
+            slow_after: Some(time("weir.replica.slow.ms")).filter(|after| !after.is_zero()),
+            // Where a longer one is set on the controllers alone, heartbeats may be rare.
+            session: time("broker.session.timeout.ms").max(2 * heartbeat_every),
+            note_committed_every: time("replica.high.watermark.checkpoint.interval.ms"),
             internal_topics: self.internal_topics(copies_max),
         }))
     }

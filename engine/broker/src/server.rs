@@ -8,7 +8,7 @@ use crate::config::{Config, TailShared};
 use crate::coordinators::registry::{self, FOLLOWERS};
 use crate::copying::committed;
 use crate::copying::throttle::Throttles;
-use crate::found::{check_owner, tell_found};
+use crate::found::{check_owner, tell_found, tell_left};
 use crate::network::connection;
 use crate::network::listeners::{Endpoint, ListenerSetting};
 use crate::network::memory::HeldAnswer;
@@ -660,9 +660,7 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
         }
     }
     recovery.left = Arc::new(LeftTails::find(&data, means.memory_dir.as_deref()).await);
-    if recovery.left.bytes() > 0 {
-        info!("the last process left {} bytes in memory", recovery.left.bytes());
-    }
+    tell_left(&recovery.left);
     let memory_dir = tell_memory(&data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
     // Shards that are not told as brokers share a port.
@@ -680,6 +678,7 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
         own_cluster_id,
         member_of: OnceLock::new(),
         broker_epoch: AtomicI64::new(-1),
+        heard_at_ns: 0.into(),
         metadata_end: AtomicI64::default(),
         epoch: dirs[0].leader_epoch(),
         raised_epoch: AtomicI32::new(0),

@@ -320,7 +320,7 @@ settings! {
     "controller.quorum.auto.join.enable" = "false", Flag,
     "Whether a controller that comes to a cluster gets a vote by itself; or weir cluster add-controller gives it one";
     "broker.session.timeout.ms" = "9000", Int("MS", 10, INT_MAX),
-    "A broker that is silent for so long leads nothing any more; set on controllers";
+    "A broker that is silent for so long leads nothing any more; the same on controllers and brokers";
     "default.replication.factor" = "1", Int("N", 1, i16::MAX as i64),
     "Copies of a topic that is created without saying how many; set on controllers, or on a broker for topics \
      that it has made because a client uses them";
@@ -346,6 +346,8 @@ settings! {
     "How often the controller is told that this broker lives";
     "replica.lag.time.max.ms" = "30000", Long("MS", 1, MAX),
     "A follower that has not had all for so long is not in sync any more";
+    "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
+    "A follower that holds up acks=all for so long, while enough others keep up, is not in sync for a while; 0: never";
     "replica.high.watermark.checkpoint.interval.ms" = "5000", Long("MS", 1, MAX),
     "How often it is noted which records are committed, so that they can be read at once after a start";
     "weir.shadow.of" = "", Text("HOST:PORT[,...]"),

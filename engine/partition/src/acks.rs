@@ -51,6 +51,21 @@ pub struct Replication {
     pub in_sync_min: usize,
 }
 
+impl Replication {
+    /// Whether the leader may take records, if `is_cut_off` says whether its session with the controllers has run out.
+    ///
+    /// # Errors
+    /// `NotLeaderOrFollower`: another replica may have been elected uncleanly, and no follower in sync would tell this
+    /// leader by staying away.
+    pub fn check_leads(self, is_cut_off: impl FnOnce() -> bool) -> Result<Self, ErrorCode> {
+        assert!(self.in_sync <= self.replicas, "who is in sync is a replica");
+        if self.replicas > 1 && self.in_sync <= 1 && is_cut_off() {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        Ok(self)
+    }
+}
+
 /// When a producer is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
@@ -106,6 +121,15 @@ impl Demand {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn who_is_cut_off_and_alone_in_sync_takes_nothing() {
+        let leads = |replicas, in_sync, is_cut_off| {
+            Replication { replicas, in_sync, in_sync_min: 1 }.check_leads(|| is_cut_off).is_ok()
+        };
+        assert!(!leads(3, 1, true));
+        assert!(leads(3, 1, false) && leads(3, 2, true) && leads(1, 1, true));
+    }
 
     const ALONE: Replication = Replication { replicas: 1, in_sync: 1, in_sync_min: 1 };
 

@@ -8,6 +8,12 @@ use model::{BrokerId, Offset};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// A follower is slow once it has lacked, for so many looks, what enough others have. Looks are counted, not time: a leader
+/// that stood still itself blames nobody.
+pub const LOOKS_UNTIL_SLOW: u8 = 4;
+/// So many looks it is kept out, unless it is needed: each return would hold up producers again.
+const LOOKS_KEPT_OUT: u8 = 5 * LOOKS_UNTIL_SLOW;
+
 /// Who has a partition, as the cluster's metadata says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement<'a> {
@@ -73,6 +79,8 @@ struct Follower {
     told: Offset,
     /// When it had last all that the leader had; `None`: never, as far as this leader knows.
     caught_up_ms: Option<u64>,
+    /// For so many more looks it counts as slow.
+    slow_for: u8,
     /// In which it fetched.
     epoch: i64,
     /// In which it is registered, unless it is fenced or about to stop.
@@ -92,6 +100,8 @@ pub struct InSyncReplicas {
     in_sync_min: usize,
     is_recovering: bool,
     proposed: Option<Proposal>,
+    /// What enough replicas had, and how many looks ago.
+    mark: (Offset, u8),
     /// All replicas but the leader.
     others: BTreeMap<BrokerId, Follower>,
 }
@@ -122,6 +132,7 @@ impl InSyncReplicas {
             in_sync_min: 1,
             is_recovering: false,
             proposed: None,
+            mark: (Offset::ZERO, 0),
             others: BTreeMap::new(),
         };
         replicas.on_metadata(placement, registered, now_ms);
@@ -214,6 +225,7 @@ impl InSyncReplicas {
         let counts = |(id, follower): &(&BrokerId, &Follower)| {
             let is_near = follower.registered.is_some()
                 && follower.end.is_some()
+                && (follower.slow_for == 0 || self.in_sync.len() <= self.followers_needed())
                 && follower.is_near(now_ms, lag_ms_max);
             self.in_sync.contains(id) || self.is_proposed(**id) || is_near
         };
@@ -233,6 +245,36 @@ impl InSyncReplicas {
             let end = follower.end.filter(|end| follower.start <= from && from <= *end)?;
             lives(id, follower).then_some((*id, end))
         })
+    }
+
+    /// Followers that must stay in sync however slow they are: the leader alone is never enough for that.
+    fn followers_needed(&self) -> usize {
+        self.in_sync_min.max(2) - 1
+    }
+
+    /// Looks for followers that hold up the others; to be called at even intervals. Whether any counts as slow.
+    pub fn look_for_slow(&mut self) -> bool {
+        let (mark, looks) = self.mark;
+        assert!(looks < LOOKS_UNTIL_SLOW, "a mark is set anew once it has found somebody");
+        let (mut is_waiting, mut has_slow) = (false, false);
+        for (id, follower) in &mut self.others {
+            if follower.end.unwrap_or(self.began_at) < mark && self.in_sync.contains(id) {
+                match looks + 1 < LOOKS_UNTIL_SLOW {
+                    true => is_waiting = true,
+                    false => follower.slow_for = LOOKS_KEPT_OUT,
+                }
+            }
+            has_slow |= follower.slow_for > 0;
+            follower.slow_for = follower.slow_for.saturating_sub(1);
+        }
+        let ends = || self.in_sync.iter().filter_map(|id| self.others.get(id)?.end);
+        let enough_have =
+            |end: &Offset| ends().filter(|other| other >= end).count() >= self.followers_needed();
+        self.mark = match is_waiting {
+            true => (mark, looks + 1),
+            false => (ends().filter(enough_have).max().unwrap_or(Offset::ZERO), 0),
+        };
+        has_slow
     }
 
     fn is_proposed(&self, id: BrokerId) -> bool {
@@ -268,21 +310,26 @@ impl InSyncReplicas {
         let in_sync = if self.is_recovering {
             vec![me]
         } else {
+            let is_late = |follower: &Follower| {
+                !follower.is_near(now_ms, lag_ms_max) && follower.end != Some(leader_end)
+            };
+            let is_spared = |follower: &Follower| {
+                let others = self.in_sync.iter().filter_map(|id| self.others.get(id));
+                let quick = others.filter(|other| other.slow_for == 0 && !is_late(other));
+                follower.slow_for > 0 && quick.count() >= self.followers_needed()
+            };
             let joins = |id: &BrokerId, follower: &Follower| {
                 let is_there = follower.end.is_some_and(|end| end >= high_watermark.max(self.began_at))
                     // One that was there once, and is silent since, would join and leave for ever.
                     && now_ms.saturating_sub(follower.fetched_ms) <= lag_ms_max;
                 let is_same = follower.epoch < 0 || follower.registered == Some(follower.epoch);
-                !self.in_sync.contains(id) && is_there && follower.registered.is_some() && is_same
-            };
-            let leaves = |id: &BrokerId, follower: &Follower| {
-                let is_late = !follower.is_near(now_ms, lag_ms_max);
-                self.in_sync.contains(id) && is_late && follower.end != Some(leader_end)
+                let may = follower.registered.is_some() && is_same && !is_spared(follower);
+                !self.in_sync.contains(id) && is_there && may
             };
             let some_join = self.others.iter().any(|(id, follower)| joins(id, follower));
             let stays = |(id, follower): &(&BrokerId, &Follower)| match some_join {
                 true => self.in_sync.contains(id) || joins(id, follower),
-                false => self.in_sync.contains(id) && !leaves(id, follower),
+                false => self.in_sync.contains(id) && !is_late(follower) && !is_spared(follower),
             };
             let epoch_of = |follower: &Follower| follower.registered.unwrap_or(-1);
             let others = self.others.iter().filter(stays).map(|(id, f)| (*id, epoch_of(f)));
@@ -388,6 +435,64 @@ mod tests {
         let mut tell = |to, high_watermark| replicas.tell(BrokerId(to), Offset(high_watermark));
         assert!(tell(2, 110) && !tell(2, 110) && tell(3, 110) && tell(2, 111), "each is told once");
         assert!(!tell(9, 110), "who has no copy needs not know");
+    }
+
+    /// Who is proposed after so many more looks.
+    fn after(replicas: &mut InSyncReplicas, looks: u8) -> Option<Vec<i32>> {
+        for _ in 0..looks {
+            replicas.look_for_slow();
+        }
+        let proposal = replicas.propose(Offset(100), Offset(120), 9, LAG_MS)?;
+        Some(proposal.in_sync.iter().map(|(id, _)| id.0).collect())
+    }
+
+    /// Broker 2 has all, and broker 3 does not get on.
+    fn with_one_behind() -> InSyncReplicas {
+        let mut replicas = leader(&ALL);
+        fetches(&mut replicas, 2, 120, 120, 1);
+        fetches(&mut replicas, 3, 100, 120, 1);
+        assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW), None);
+        replicas
+    }
+
+    #[test]
+    fn who_holds_up_the_others_leaves_and_stays_out_unless_it_is_needed() {
+        for is_needed in [false, true] {
+            let mut replicas = with_one_behind();
+            assert_eq!(after(&mut replicas, 1), Some(vec![1, 2]));
+            assert_eq!(replicas.all_have(9, LAG_MS), Offset(100), "until that is decided");
+            replicas
+                .on_decision(5, Decision::Now { partition_epoch: 6, in_sync: ALL[..2].to_vec() });
+            assert_eq!(replicas.all_have(9, LAG_MS), Offset(120));
+            fetches(&mut replicas, 3, 120, 120, 8);
+            assert_eq!(after(&mut replicas, 1), None);
+            if is_needed {
+                replicas.on_metadata(&placement(7, &ALL[..1]), registered, 9);
+                assert_eq!(after(&mut replicas, 0), Some(vec![1, 3]));
+            } else {
+                assert_eq!(after(&mut replicas, LOOKS_KEPT_OUT), Some(vec![1, 2, 3]));
+            }
+        }
+    }
+
+    #[test]
+    fn who_never_asks_a_new_leader_is_slow_too() {
+        let mut replicas = leader(&ALL);
+        fetches(&mut replicas, 2, 120, 120, 1);
+        assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
+    }
+
+    #[test]
+    fn nobody_leaves_for_being_slow_if_too_few_would_be_left() {
+        for (in_sync, in_sync_min) in [(&ALL[..], 3), (&[ALL[0], ALL[2]], 1)] {
+            let mut replicas = with_one_behind();
+            replicas.on_metadata(
+                &Placement { in_sync_min, ..placement(6, in_sync) },
+                registered,
+                2,
+            );
+            assert_eq!(after(&mut replicas, 1), None);
+        }
     }
 
     #[test]

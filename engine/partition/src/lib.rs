@@ -10,6 +10,6 @@ pub mod leader;
 mod producers;
 
 pub use acks::{Acks, Answer, Demand, Durability, Replication};
-pub use in_sync::{Decision, InSyncReplicas, NotCounted, Placement, Proposal};
+pub use in_sync::{Decision, InSyncReplicas, LOOKS_UNTIL_SLOW, NotCounted, Placement, Proposal};
 pub use leader::{Advanced, FetchError, Leader, Level};
 pub use producers::{Aborted, Admission, KnownBatch, Producers, Proof, ShownProducer};

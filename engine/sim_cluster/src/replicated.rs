@@ -194,6 +194,7 @@ impl Run {
             ("weir.tail.cache.bytes", "1048576".to_owned()),
             ("broker.heartbeat.interval.ms", "80".to_owned()),
             ("replica.lag.time.max.ms", "250".to_owned()),
+            ("weir.replica.slow.ms", if broker == 1 { "0" } else { "80" }.to_owned()),
             ("replica.high.watermark.checkpoint.interval.ms", "200".to_owned()),
             ("transaction.state.log.num.partitions", "2".to_owned()),
             ("offsets.topic.num.partitions", OFFSETS_PARTITIONS.to_string()),

@@ -14,9 +14,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
-use wire::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, EnvelopeRequest, EnvelopeResponse,
-};
+use wire::messages::*;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -31,6 +29,8 @@ struct Cluster {
     controllers: [u16; 3],
     brokers: [u16; 3],
     dir: TemporaryDir,
+    /// What nodes are started with, beside the usual.
+    settings: &'static [&'static str],
 }
 
 impl Cluster {
@@ -38,7 +38,7 @@ impl Cluster {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
         let ports: [u16; 6] = free_ports();
         let [a, b, c, d, e, f] = ports;
-        Self { nodes: Vec::new(), controllers: [a, b, c], brokers: [d, e, f], dir }
+        Self { nodes: Vec::new(), controllers: [a, b, c], brokers: [d, e, f], dir, settings: &[] }
     }
 
     fn command(&self, which: usize) -> Command {
@@ -65,7 +65,12 @@ impl Cluster {
     }
 
     fn start_one(&self, which: usize) -> Child {
-        self.command(which).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+        self.command(which)
+            .args(self.settings)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap()
     }
 
     fn start(&mut self) {
@@ -115,6 +120,34 @@ impl Cluster {
             assert!(Instant::now() < until, "{wanted:?} are to vote: {said}");
             std::thread::sleep(Duration::from_millis(100));
         }
+    }
+
+    /// Makes the topic t, of one partition on these brokers; a client of the first, which leads.
+    fn with_topic_on(&self, broker_ids: &[i32], in_sync_min: &str) -> Client {
+        let placed =
+            CreatableReplicaAssignment { partition_index: 0, broker_ids: broker_ids.to_vec() };
+        let (name, value) = ("min.insync.replicas".to_owned(), Some(in_sync_min.to_owned()));
+        let topic = CreatableTopic {
+            name: "t".to_owned(),
+            assignments: vec![placed],
+            configs: vec![CreatableTopicConfig { name, value }],
+            ..Default::default()
+        };
+        let asked = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let leader = format!("127.0.0.1:{}", self.brokers[broker_ids[0] as usize - 1]);
+        self.until(|client| {
+            let told: DescribeClusterResponse = client.ask(&DescribeClusterRequest::default(), 0);
+            told.brokers.iter().find(|broker| broker.broker_id == broker_ids[0])?;
+            let made: CreateTopicsResponse = client.ask(&asked, 7);
+            let made = ErrorCode::from_code(made.topics[0].error_code);
+            matches!(made, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
+        });
+        Client::connect(&leader)
+    }
+
+    fn signal(&self, which: usize, signal: &str) {
+        let command = format!("kill -{signal} {}", self.nodes[which].id());
+        assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success());
     }
 
     fn kill_one(&mut self, which: usize) {
@@ -552,4 +585,59 @@ fn who_cannot_be_a_controller_says_why() {
         }
         if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
     });
+}
+
+/// Writes to t with acks=all until that is answered so, and these brokers are in sync.
+fn write_until(leader: &mut Client, wanted: ErrorCode, in_sync: &[i32]) {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let (error, _) = leader.produce("t", -1, &batch(1, 100)).unwrap();
+        let asked = MetadataRequest { topics: None, ..Default::default() };
+        let told: MetadataResponse = leader.ask(&asked, 9);
+        let partitions = told.topics.into_iter().flat_map(|topic| topic.partitions);
+        let mut found: Vec<i32> = partitions.flat_map(|one| one.isr_nodes).collect();
+        found.sort_unstable();
+        if error == wanted.code() && found == in_sync {
+            return;
+        }
+        assert!(
+            Instant::now() < until,
+            "error {error} with {found:?}, not {wanted:?} with {in_sync:?}"
+        );
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn a_follower_that_stands_still_holds_up_nobody_for_long() {
+    let mut cluster = Cluster::new();
+    // Neither of the other ways out of sync comes in time.
+    cluster.settings = &[
+        "--broker.session.timeout.ms=600000",
+        "--replica.lag.time.max.ms=600000",
+        "--weir.replica.slow.ms=400",
+    ];
+    cluster.start();
+    let slow = if cluster.until_voters_are(&[1, 2, 3]) == 3 { 2 } else { 3 };
+    let mut leader = cluster.with_topic_on(&[1, 2, 3], "2");
+    write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
+    cluster.signal(slow - 1, "STOP");
+    write_until(&mut leader, ErrorCode::None, &[1, 5 - slow as i32]);
+    cluster.signal(slow - 1, "CONT");
+    write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
+}
+
+#[test]
+fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
+    let mut cluster = Cluster::new();
+    cluster.settings = &["--broker.session.timeout.ms=4000", "--broker.heartbeat.interval.ms=200"];
+    cluster.start();
+    let mut leader = cluster.with_topic_on(&[1, 2], "1");
+    write_until(&mut leader, ErrorCode::None, &[1, 2]);
+    cluster.kill_one(1);
+    write_until(&mut leader, ErrorCode::None, &[1]);
+    cluster.kill_one(2);
+    write_until(&mut leader, ErrorCode::NotLeaderOrFollower, &[1]);
+    cluster.nodes[2] = cluster.start_one(2);
+    write_until(&mut leader, ErrorCode::None, &[1]);
 }

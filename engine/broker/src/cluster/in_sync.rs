@@ -7,7 +7,7 @@ use crate::partitions::proposed::Proposed;
 use crate::shard::shard::Shard;
 use client::Connection;
 use model::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
-use partition::Decision;
+use partition::{Decision, LOOKS_UNTIL_SLOW};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,6 +32,19 @@ pub(super) async fn look_for_ever(shard: Rc<Shard>) {
         timer::sleep(every).await;
         for hosted in shard.all_hosted().iter().filter(|hosted| hosted.role() == Role::Leads) {
             hosted.settle_others(&*shard);
+        }
+    }
+}
+
+/// Looks for followers that hold up the others, for ever.
+pub(super) async fn look_for_slow(shard: Rc<Shard>) {
+    let Some(after) = shard.node.config.member.as_ref().and_then(|member| member.slow_after) else {
+        return;
+    };
+    loop {
+        timer::sleep((after / u32::from(LOOKS_UNTIL_SLOW)).max(LOOK_MIN)).await;
+        for id in shard.membership.watched.take() {
+            shard.replica(id).inspect(|hosted| hosted.look_for_slow(&*shard));
         }
     }
 }

@@ -3,6 +3,7 @@
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::{Cell, RefCell};
+use std::time::Duration;
 
 /// What the first shard knows of its node's membership.
 #[derive(Default)]
@@ -18,12 +19,26 @@ pub(crate) struct Member {
     pub(super) may_leave: Cell<bool>,
     /// When the controller answered last.
     pub(super) heard_at: Cell<Nanos>,
+    /// When it answered again after a session had run out.
+    back_at: Cell<Nanos>,
+    /// All that was decided before then holds here.
+    pub(super) known_as_of: Cell<Nanos>,
     /// Why it cannot go on.
     pub(super) failure: RefCell<Option<String>>,
     pub(super) changed: Notify,
 }
 
 impl Member {
+    /// The controller has answered a heartbeat. Whether the broker may go by its metadata: after a session that ran out it
+    /// must hear first what was decided meanwhile.
+    pub(super) fn on_heard(&self, now: Nanos, session: Duration) -> bool {
+        let before = self.heard_at.replace(now);
+        if before != Nanos(0) && now >= before + session {
+            self.back_at.set(now);
+        }
+        self.known_as_of.get() >= self.back_at.get()
+    }
+
     pub(super) fn fail(&self, why: String) {
         self.failure.borrow_mut().get_or_insert(why);
         self.changed.notify();
@@ -40,5 +55,21 @@ impl Member {
             None => is_so(self).then_some(Ok(())),
         };
         self.changed.until(over).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_was_cut_off_hears_what_was_decided_before_it_goes_on() {
+        let member = Member::default();
+        let heard = |now| member.on_heard(Nanos(now), Duration::from_nanos(9));
+        assert!(heard(100) && heard(108));
+        member.known_as_of.set(Nanos(109));
+        assert!(!heard(120) && !heard(122));
+        member.known_as_of.set(Nanos(121));
+        assert!(heard(124));
     }
 }

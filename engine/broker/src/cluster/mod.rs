@@ -70,6 +70,7 @@ pub(crate) fn look_after(shard: &Rc<Shard>) {
     spawn(replicas::follow(Rc::clone(shard)));
     spawn(in_sync::propose_for_ever(Rc::clone(shard)));
     spawn(in_sync::look_for_ever(Rc::clone(shard)));
+    spawn(in_sync::look_for_slow(Rc::clone(shard)));
     spawn(producer_ids::ask_for_ever(Rc::clone(shard)));
     spawn(directories::tell_for_ever(Rc::clone(shard)));
     spawn(renewal::look_for_ever(Rc::clone(shard)));

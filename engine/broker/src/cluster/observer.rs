@@ -128,6 +128,7 @@ impl Observer {
             replica_state: ReplicaState { replica_id, replica_epoch: -1 },
             ..Default::default()
         };
+        let sent_at = clock::now();
         let mut answer: LogFetchResponse =
             connection.ask_within(&request, version, ANSWER_WITHIN).await?;
         match ErrorCode::from_code(answer.error_code) {
@@ -141,7 +142,12 @@ impl Observer {
         let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
         let found =
             found.ok_or_else(|| "the controller tells nothing of the metadata".to_owned())?;
-        self.take(connection, found).await
+        let decided = (found.error_code == 0).then_some(found.high_watermark);
+        self.take(connection, found).await?;
+        if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
+            self.member.known_as_of.set(sent_at);
+        }
+        Ok(())
     }
 
     async fn take(

@@ -236,11 +236,15 @@ async fn heartbeat(
         offline_log_dirs: offline.map(|dir| dir.id).collect(),
     };
     let version = connection.version(ApiKey::BrokerHeartbeat, 1)?;
+    let sent_at = clock::now();
     let answer: BrokerHeartbeatResponse =
         connection.ask_within(&request, version, HEARTBEAT_WITHIN).await?;
     match ErrorCode::from_code(answer.error_code) {
         ErrorCode::None => {
-            member.heard_at.set(clock::now());
+            let of = shard.node.config.member.as_ref().expect("only members are heard");
+            if member.on_heard(clock::now(), of.session) {
+                shard.node.heard_at_ns.store(sent_at.0, Ordering::Relaxed);
+            }
             let was_unfenced = member.is_unfenced.replace(!answer.is_fenced);
             if was_unfenced && answer.is_fenced && !member.wants_to_leave.get() {
                 warning!("the controller has fenced this broker: it was silent for too long");

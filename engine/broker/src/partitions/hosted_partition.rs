@@ -46,6 +46,8 @@ pub(crate) trait Host: 'static {
     fn on_lost(self: Rc<Self>, id: TopicPartition);
     /// Who is in sync with a partition is to change, if the controller agrees.
     fn on_proposal(&self, proposed: Proposed);
+    /// A partition is to look for slow followers, when that is due next.
+    fn watch_followers(&self, id: TopicPartition);
     /// A follower that is so long behind is not in sync.
     fn lag_ms_max(&self) -> u64;
     /// Whether consumers are sent to followers.

@@ -136,6 +136,9 @@ impl HostedPartition {
             (leader.high_watermark(), leader.epoch())
         };
         let log_end = self.log.log_end();
+        if all_have < log_end {
+            host.watch_followers(self.id);
+        }
         let proposal = match &mut *self.in_sync.borrow_mut() {
             Some(in_sync) => in_sync.propose(high_watermark, log_end, now_ms, lag_ms_max),
             None => None,
@@ -143,6 +146,16 @@ impl HostedPartition {
         if let Some(proposal) = proposal {
             host.on_proposal(Proposed { id: self.id, leader_epoch, proposal });
         }
+    }
+
+    /// Proposes to go on without followers that hold up the others, and with them again later.
+    pub(crate) fn look_for_slow(&self, host: &impl Host) {
+        let has_slow =
+            self.in_sync.borrow_mut().as_mut().is_some_and(InSyncReplicas::look_for_slow);
+        if has_slow {
+            host.watch_followers(self.id);
+        }
+        self.settle_others(host);
     }
 
     /// The controller has decided.

@@ -6,7 +6,7 @@ use model::{BrokerId, Offset, TopicPartition};
 use runtime::notify::Notify;
 use runtime::turns::Turns;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::high_watermarks::HighWatermarks;
@@ -27,6 +27,8 @@ pub(crate) struct Membership {
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<Connection>>>,
     /// Changes that wait for the controller.
     pub(crate) proposed: RefCell<Vec<Proposed>>,
+    /// Partitions where a follower may be slow: idle ones are not looked at.
+    pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// Share groups whose members wait until others know where the group begins.
     pub(crate) beginning: Rc<Turns<String>>,
     /// Something is proposed, or the metadata says something new.

@@ -16,9 +16,10 @@ use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
 use metadata::secured::Secured;
 use model::{BrokerId, LeaderEpoch};
+use runtime::clock::{self, Nanos};
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use storage::TailCache;
 use storage::directory::catalog::Catalog;
@@ -47,6 +48,8 @@ pub(crate) struct Node {
     /// The cluster that it is a member of, once that is known.
     pub(crate) member_of: OnceLock<String>,
     pub(crate) broker_epoch: AtomicI64,
+    /// When it sent the last heartbeat that the controller answered.
+    pub(crate) heard_at_ns: AtomicU64,
     /// Offset behind the last record of its metadata that every shard obeys.
     pub(crate) metadata_end: AtomicI64,
     /// That of this start.
@@ -77,6 +80,12 @@ impl Node {
     /// A follower that is so long behind is not in sync.
     pub(crate) fn lag_ms_max(&self) -> u64 {
         self.config.member.as_ref().map_or(u64::MAX, |member| member.lag_ms_max)
+    }
+
+    /// Whether the controllers may have taken this broker for gone.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let heard_at = Nanos(self.heard_at_ns.load(Ordering::Relaxed));
+        self.config.member.as_ref().is_some_and(|member| clock::now() >= heard_at + member.session)
     }
 
     /// Whether other brokers come through this one of `listeners`.

@@ -915,6 +915,10 @@ impl Host for Shard {
         self.membership.changed.notify();
     }
 
+    fn watch_followers(&self, id: TopicPartition) {
+        self.membership.watched.borrow_mut().insert(id);
+    }
+
     fn lag_ms_max(&self) -> u64 {
         self.node.lag_ms_max()
     }

@@ -353,7 +353,8 @@ impl Appending<'_> {
         };
         let demand = match (acks, topic.placed(id.partition.0)) {
             (Some(acks), Some(placed)) => {
-                Demand::of(acks, topic.flushing.durability, topic.replication(placed))
+                let led = topic.replication(placed).check_leads(|| self.shard.node.is_cut_off());
+                led.and_then(|replication| Demand::of(acks, topic.flushing.durability, replication))
             }
             _ => Err(ErrorCode::InvalidRequiredAcks),
         };
