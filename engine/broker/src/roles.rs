@@ -25,6 +25,8 @@ pub struct MemberOf {
     pub rack: Option<String>,
     /// Whether its leaders send consumers to replicas that are nearer to them.
     pub sends_to_nearest: bool,
+    /// It only copies: it is never in sync, and never leads.
+    pub stays_fenced: bool,
     /// How often it says that it lives.
     pub heartbeat_every: Duration,
     /// After so long without all that there is a follower is not in sync.
@@ -231,6 +233,14 @@ impl Values {
         listeners: &[ListenerSetting],
         others: &[(bool, &str)],
     ) -> Result<Option<MemberOf>, String> {
+        let stays_fenced = match self.text("weir.replica.mode") {
+            "member" => false,
+            "shadow" if roles.broker => true,
+            "shadow" => return Err(format!("weir.replica.mode=shadow is for {ROLES}=broker")),
+            other => {
+                return Err(format!("weir.replica.mode={other:?} is neither member nor shadow"));
+            }
+        };
         if !roles.broker {
             return Ok(None);
         }
@@ -265,6 +275,7 @@ impl Values {
             to_controllers,
             rack: (!rack.is_empty()).then(|| rack.to_owned()),
             sends_to_nearest: self.sends_to_nearest()?,
+            stays_fenced,
             heartbeat_every,
             lag_ms_max: self.number("replica.lag.time.max.ms") as u64,
             slow_after: Some(time("weir.replica.slow.ms")).filter(|after| !after.is_zero()),

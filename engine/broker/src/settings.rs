@@ -346,6 +346,8 @@ settings! {
     "How often the controller is told that this broker lives";
     "replica.lag.time.max.ms" = "30000", Long("MS", 1, MAX),
     "A follower that has not had all for so long is not in sync any more";
+    "weir.replica.mode" = "member", Text("member|shadow"),
+    "shadow: this broker stays fenced; it copies the partitions that it is given, and is never in sync or elected";
     "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
     "A follower that holds up acks=all for so long, while enough others keep up, is not in sync for a while; 0: never";
     "replica.high.watermark.checkpoint.interval.ms" = "5000", Long("MS", 1, MAX),

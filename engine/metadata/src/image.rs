@@ -15,6 +15,8 @@ use partition::Replication;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+const TIERED: &str = "remote.storage.enable";
+
 /// Where partitions are put: on one node all of them on itself, led by it in the epoch of its start.
 #[derive(Clone, Copy, Debug)]
 pub struct OneNode {
@@ -146,6 +148,8 @@ impl TopicImage {
 /// All topics. Shared by reference between shards; never changed, only replaced.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
+    /// Topics of which other brokers keep the older records in remote storage (KIP-405).
+    pub tiered: BTreeSet<TopicId>,
     /// By name.
     pub by_name: BTreeMap<TopicName, Arc<TopicImage>>,
     /// By id.
@@ -336,6 +340,15 @@ impl MetadataImage {
                 let (value, why) = topic_settings::nearest(name, value);
                 settings.extend(value.map(|value| (name.clone(), value)));
                 unknown.extend(why.map(|why| format!("topic {}: {why}", topic.name)));
+            }
+            let set = cluster.on_topics.get(&*topic.name).and_then(|set| set.get(TIERED));
+            if set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+                image.tiered.insert(*id);
+                unknown.push(format!(
+                    "topic {} is tiered ({TIERED}), which is not supported: this broker copies none of its partitions \
+                     that it is not in sync with; cancel moves to it, and move away what it has",
+                    topic.name
+                ));
             }
             let is_same =
                 |known: &TopicImage| known.partitions.iter().eq(topic.partitions.values());

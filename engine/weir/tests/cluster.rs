@@ -641,3 +641,24 @@ fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
     cluster.nodes[2] = cluster.start_one(2);
     write_until(&mut leader, ErrorCode::None, &[1]);
 }
+
+#[test]
+fn a_shadow_has_every_record_and_is_never_in_sync() {
+    let mut cluster = Cluster::new();
+    cluster.nodes = (0..2).map(|which| cluster.start_one(which)).collect();
+    cluster.settings = &["--weir.replica.mode=shadow"];
+    cluster.nodes.push(cluster.start_one(2));
+    let mut leader = cluster.with_topic_on(&[1, 2, 3], "2");
+    write_until(&mut leader, ErrorCode::None, &[1, 2]);
+    let shadow = format!("127.0.0.1:{}", cluster.brokers[2]);
+    cluster.until(|_| {
+        let (written, _) = fetch_all(&mut leader, 0, 0);
+        (fetch_all(&mut Client::connect(&shadow), 0, 0).0 == written).then_some(())
+    });
+    write_until(&mut leader, ErrorCode::None, &[1, 2]);
+    cluster.signal(2, "TERM");
+    assert!(cluster.nodes[2].wait().unwrap().success());
+    cluster.settings = &[];
+    cluster.nodes[2] = cluster.start_one(2);
+    write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
+}

@@ -58,6 +58,11 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
 /// # Errors
 /// As `join`.
 pub(crate) async fn until_unfenced(shard: &Shard, member: &Member) -> Result<(), String> {
+    if shard.node.stays_fenced() {
+        let (id, cluster_id) = (shard.node.id(), shard.node.cluster_id());
+        info!("broker {id} of cluster {cluster_id} is a shadow: it copies, and never leads");
+        return Ok(());
+    }
     member.until(|member| member.is_unfenced.get()).await?;
     // It leads by then what nobody else can lead: clients find it ready.
     forward::catch_up(shard).await;

@@ -204,7 +204,8 @@ pub(super) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
                 continue;
             }
         }
-        let is_settled = member.is_unfenced.get() && !member.wants_to_leave.get();
+        let has_its_place = member.is_unfenced.get() || shard.node.stays_fenced();
+        let is_settled = has_its_place && !member.wants_to_leave.get();
         let seen = (member.is_caught_up.get(), member.wants_to_leave.get());
         let next = if is_settled { every } else { SOON.min(every) };
         let moved = || {
@@ -230,7 +231,7 @@ async fn heartbeat(
         broker_id: shard.node.id().0,
         broker_epoch: shard.node.broker_epoch(),
         current_metadata_offset: member.applied.get() - 1,
-        want_fence: !member.is_caught_up.get(),
+        want_fence: !member.is_caught_up.get() || shard.node.stays_fenced(),
         want_shut_down: member.wants_to_leave.get(),
         // Others lead what is there.
         offline_log_dirs: offline.map(|dir| dir.id).collect(),

@@ -88,6 +88,11 @@ impl Node {
         self.config.member.as_ref().is_some_and(|member| clock::now() >= heard_at + member.session)
     }
 
+    /// Whether it is a member that only copies.
+    pub(crate) fn stays_fenced(&self) -> bool {
+        self.config.member.as_ref().is_some_and(|member| member.stays_fenced)
+    }
+
     /// Whether other brokers come through this one of `listeners`.
     pub(crate) fn is_for_brokers(&self, listener: u16) -> bool {
         let name = &self.listeners[usize::from(listener)].name;

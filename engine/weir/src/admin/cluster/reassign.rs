@@ -246,14 +246,18 @@ pub(super) async fn execute(
     let (moving, (_, brokers)) = (ongoing(cluster).await?, registered(cluster).await?);
     let mut before = Vec::new();
     for one in plan {
-        let serves = |id: &&i32| brokers.iter().any(|b| b.broker_id == **id && !b.is_fenced);
+        let known = now.get(&(one.topic.clone(), one.partition));
+        // A shadow is fenced for good: it may have one more copy, and replace none.
+        let only_adds =
+            known.is_some_and(|known| without(&known.replica_nodes, &one.replicas).is_empty());
+        let serves =
+            |id: &&i32| brokers.iter().any(|b| b.broker_id == **id && (only_adds || !b.is_fenced));
         if let Some(away) = one.replicas.iter().find(|id| !serves(id)) {
             return Err(format!(
                 "{}-{} is to be on broker {away}, which is away or unknown: nothing was begun",
                 one.topic, one.partition
             ));
         }
-        let known = now.get(&(one.topic.clone(), one.partition));
         let known = known.ok_or_else(|| {
             format!("{}-{}: there is no such partition", one.topic, one.partition)
         })?;
