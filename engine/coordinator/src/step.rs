@@ -39,6 +39,11 @@ pub trait Topics {
         None
     }
 
+    /// The racks in which a partition has replicas.
+    fn racks_of(&self, _topic: TopicId, _partition: i32) -> Vec<&str> {
+        Vec::new()
+    }
+
     /// Whether there is such a partition.
     fn has(&self, name: &str, partition: i32) -> bool {
         self.find(name).is_some_and(|(_, count)| (0..count).contains(&partition))

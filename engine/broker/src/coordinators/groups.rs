@@ -112,6 +112,12 @@ impl Topics for KnownTopics {
         Box::new(self.0.by_name.keys().map(|name| &**name))
     }
 
+    fn racks_of(&self, topic: TopicId, partition: i32) -> Vec<&str> {
+        let placed = self.0.by_id.get(&topic).and_then(|topic| topic.placed(partition));
+        let replicas = placed.into_iter().flat_map(|placed| placed.replicas.iter());
+        replicas.filter_map(|id| self.0.brokers.get(id)?.rack.as_deref()).collect()
+    }
+
     fn set_on_group(&self, group: &str, setting: &str) -> Option<i64> {
         self.0.on_group(group).get(setting)?.parse().ok()
     }

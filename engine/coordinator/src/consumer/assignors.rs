@@ -1,6 +1,7 @@
 //! Who is to have which partitions: pure functions of members, topics and what was so before.
 
 use super::partitions::Partitions;
+use super::racks::{self, Given};
 use model::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Subscriber<'a> {
     pub(crate) member_id: &'a str,
     pub(crate) instance_id: Option<&'a str>,
+    pub(crate) rack: Option<&'a str>,
     /// Which of the wishes is its own.
     pub(crate) wish: usize,
     /// What it was to have so far.
@@ -18,7 +20,7 @@ pub(crate) struct Subscriber<'a> {
 /// A way to assign (KIP-848's server-side assignors).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// As even as subscriptions allow, and as much as possible stays where it is.
+    /// As even as subscriptions allow; then in the racks of replicas; then as much as possible stays where it is.
     Uniform,
     /// Each topic in ranges, in the order of members: the same numbers of different topics meet in one member.
     Range,
@@ -45,14 +47,15 @@ impl Assignor {
 
     /// Assigns every partition of every topic that somebody wants. `wishes` are sets of topics that members want,
     /// `counts` says how many partitions each topic has. One result a member, in their order.
-    pub(crate) fn assign(
+    pub(crate) fn assign<'a>(
         self,
-        members: &[Subscriber<'_>],
+        members: &[Subscriber<'a>],
         wishes: &[BTreeSet<TopicId>],
         counts: &BTreeMap<TopicId, i32>,
+        racks_of: &dyn Fn(TopicId, i32) -> Vec<&'a str>,
     ) -> Vec<Partitions> {
         match self {
-            Self::Uniform => uniform(members, wishes, counts),
+            Self::Uniform => uniform(members, wishes, counts, racks_of),
             Self::Range => range(members, wishes, counts),
         }
     }
@@ -120,10 +123,11 @@ fn classes(
     classes
 }
 
-fn uniform(
-    members: &[Subscriber<'_>],
+fn uniform<'a>(
+    members: &[Subscriber<'a>],
     wishes: &[BTreeSet<TopicId>],
     counts: &BTreeMap<TopicId, i32>,
+    racks_of: &dyn Fn(TopicId, i32) -> Vec<&'a str>,
 ) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::new(); members.len()];
     let mut loads = vec![0usize; members.len()];
@@ -158,7 +162,37 @@ fn uniform(
     while classes.iter().fold(false, |moved, class| level(class, &mut assigned, &mut loads) | moved)
     {
     }
+    if members.iter().any(|member| member.rack.is_some()) {
+        classes.iter().for_each(|class| bring_near(class, members, &mut assigned, racks_of));
+    }
     assigned
+}
+
+fn each(all: &Partitions) -> impl Iterator<Item = (TopicId, i32)> {
+    all.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
+}
+
+/// Has the members of a class trade its partitions by racks: each keeps as many as it has.
+fn bring_near<'a>(
+    class: &Class,
+    members: &[Subscriber<'a>],
+    assigned: &mut [Partitions],
+    racks_of: &dyn Fn(TopicId, i32) -> Vec<&'a str>,
+) {
+    let (mut partitions, mut given) = (Vec::new(), Vec::new());
+    for &member in &class.members {
+        let Subscriber { rack, before, .. } = members[member];
+        let of_class = assigned[member].extract_if(.., |topic, _| class.topics.contains(topic));
+        for (topic, partition) in each(&of_class.collect::<Partitions>()) {
+            let stays = before.get(&topic).is_some_and(|had| had.contains(&partition));
+            given.push(Given { member, rack, replicas: racks_of(topic, partition), stays });
+            partitions.push((topic, partition));
+        }
+    }
+    racks::trade(&mut given);
+    for ((topic, partition), one) in partitions.into_iter().zip(given) {
+        assigned[one.member].entry(topic).or_default().insert(partition);
+    }
 }
 
 /// Moves partitions of a class from who has most to who has least, while that evens them out. True if any was moved.
@@ -230,16 +264,34 @@ mod tests {
         counts: &BTreeMap<TopicId, i32>,
         before: &[Partitions],
     ) -> Vec<Partitions> {
+        assign_in_racks(how, wishes, counts, before, &|_, _| Vec::new())
+    }
+
+    const RACKS: [&str; 3] = ["a", "b", "c"];
+
+    /// Each fourth member names none.
+    fn rack_of(member: usize) -> Option<&'static str> {
+        RACKS.get(member % 4).copied()
+    }
+
+    fn assign_in_racks(
+        how: Assignor,
+        wishes: &[BTreeSet<TopicId>],
+        counts: &BTreeMap<TopicId, i32>,
+        before: &[Partitions],
+        racks_of: &dyn Fn(TopicId, i32) -> Vec<&'static str>,
+    ) -> Vec<Partitions> {
         let ids: Vec<String> = (0..wishes.len()).map(|m| format!("m{m:03}")).collect();
         let none = Partitions::new();
         let member = |number: usize| Subscriber {
             member_id: &ids[number],
             instance_id: None,
+            rack: rack_of(number),
             wish: number,
             before: before.get(number).unwrap_or(&none),
         };
         let members: Vec<_> = (0..wishes.len()).map(member).collect();
-        let assigned = how.assign(&members, wishes, counts);
+        let assigned = how.assign(&members, wishes, counts, &|topic, index| racks_of(topic, index));
         for (topic, count) in counts {
             let mut given: Vec<i32> =
                 assigned.iter().filter_map(|one| one.get(topic)).flatten().copied().collect();
@@ -335,6 +387,34 @@ mod tests {
     }
 
     #[test]
+    fn uniform_leaves_no_trade_that_would_bring_a_partition_near() {
+        for seed in 0..500 {
+            let is_alike = seed % 3 > 0;
+            let (wishes, counts) = some(seed, is_alike);
+            let racks_of = |topic: TopicId, partition: i32| -> Vec<&str> {
+                let mut state = seed << 16 | u64::from(topic.0[0]) << 8 | partition as u64;
+                (0..=seed % 2).map(|_| RACKS[random(&mut state, 3) as usize]).collect()
+            };
+            let blind = assign(Assignor::Uniform, &wishes, &counts, &[]);
+            let near = assign_in_racks(Assignor::Uniform, &wishes, &counts, &[], &racks_of);
+            assert!(near.iter().map(load).eq(blind.iter().map(load)), "seed {seed}: as even");
+            let again = assign_in_racks(Assignor::Uniform, &wishes, &counts, &near, &racks_of);
+            assert_eq!(again, near, "seed {seed}: nothing moves without a reason");
+            let is_near = |member, (topic, index)| {
+                u8::from(rack_of(member).is_some_and(|rack| racks_of(topic, index).contains(&rack)))
+            };
+            let all =
+                || near.iter().enumerate().flat_map(|(m, has)| each(has).map(move |p| (m, p)));
+            for (a, of_a) in all().filter(|_| is_alike) {
+                let gains = |(b, of_b)| {
+                    is_near(a, of_b) + is_near(b, of_a) > is_near(a, of_a) + is_near(b, of_b)
+                };
+                assert!(!all().any(gains), "seed {seed}: {of_a:?} of {a}");
+            }
+        }
+    }
+
+    #[test]
     fn range_gives_the_same_numbers_of_equal_topics_to_one_member() {
         let counts = BTreeMap::from([(topic(1), 5), (topic(2), 5), (topic(3), 1)]);
         let all: BTreeSet<TopicId> = counts.keys().copied().collect();
@@ -353,11 +433,16 @@ mod tests {
     fn static_members_come_first_in_ranges() {
         let counts = BTreeMap::from([(topic(1), 2)]);
         let none = Partitions::new();
-        let member =
-            |member_id, instance_id| Subscriber { member_id, instance_id, wish: 0, before: &none };
+        let member = |member_id, instance_id| Subscriber {
+            member_id,
+            instance_id,
+            rack: None,
+            wish: 0,
+            before: &none,
+        };
         let members = [member("a", None), member("z", Some("i"))];
         let all = counts.keys().copied().collect();
-        let assigned = Assignor::Range.assign(&members, &[all], &counts);
+        let assigned = Assignor::Range.assign(&members, &[all], &counts, &|_, _| Vec::new());
         assert_eq!(assigned[1][&topic(1)], BTreeSet::from([0]));
     }
 }

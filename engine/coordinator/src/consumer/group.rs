@@ -286,11 +286,13 @@ impl ConsumerGroup {
             members.push(Subscriber {
                 member_id,
                 instance_id: metadata.instance_id.as_deref(),
+                rack: metadata.rack_id.as_deref(),
                 wish,
                 before: self.target_of(member_id),
             });
         }
-        let assigned = self.assignor(default).assign(&members, &wishes, &counts);
+        let racks_of = |topic, partition| topics.racks_of(topic, partition);
+        let assigned = self.assignor(default).assign(&members, &wishes, &counts, &racks_of);
         let changed = members.iter().zip(assigned).filter(|(member, now)| member.before != now);
         let changed: Vec<(String, Partitions)> =
             changed.map(|(member, now)| (member.member_id.to_owned(), now)).collect();

@@ -18,5 +18,6 @@ pub(crate) mod member;
 pub(crate) mod migration;
 pub(crate) mod partitions;
 pub(crate) mod patterns;
+mod racks;
 pub(crate) mod records;
 pub(crate) mod refused;
