@@ -313,7 +313,7 @@ async fn lead(
     let mut metrics_at = None;
     if let Some(metrics) = metrics {
         metrics_at = metrics.local_address().ok();
-        spawn(metrics_server::serve(Arc::clone(&node), metrics));
+        spawn(metrics_server::serve(Rc::clone(&shard), metrics));
     }
     ready(&addresses, metrics_at);
     let failure = loop {

@@ -18,7 +18,32 @@ const DEAD: &str = "Dead";
 /// From this version on a group that is not there is an error (KIP-1043).
 const NOT_FOUND_SINCE: i16 = 6;
 
+/// A group in numbers.
+pub struct GroupFigures<'a> {
+    /// How many are in it.
+    pub members: usize,
+    /// Its epoch or generation: each rebalance raises it.
+    pub epoch: i32,
+    /// Topic, partition and committed offset.
+    pub offsets: Vec<(&'a str, i32, i64)>,
+}
+
 impl GroupCoordinator {
+    /// A group in numbers, if it is there.
+    #[must_use]
+    pub fn figures(&self, id: &str) -> Option<GroupFigures<'_>> {
+        let group = self.groups.get(id)?;
+        let (members, epoch) = match &group.kind {
+            Kind::Classic(group) => (group.members.len(), group.generation),
+            Kind::Consumer(group) => (group.members.len(), group.epoch),
+            Kind::Share(group) => (group.members.len(), group.epoch),
+            Kind::Streams(group) => (group.members.len(), group.epoch),
+        };
+        let offsets =
+            group.offsets.iter().map(|(topic, index, value)| (topic, index, value.offset));
+        Some(GroupFigures { members, epoch, offsets: offsets.collect() })
+    }
+
     /// Groups in the states and of the types asked for.
     #[must_use]
     pub fn list(&self, request: &ListGroupsRequest) -> Vec<ListedGroup> {

@@ -32,6 +32,7 @@ pub use consumer::assignors::Assignor;
 pub use consumer::config::{ConsumerGroupConfig, MigrationPolicy};
 pub use consumer::records::ConsumerRecord;
 pub use group_coordinator::{Answer, CoordinatorConfig, Effects, GroupCoordinator};
+pub use groups_shown::GroupFigures;
 pub use log_record::LogRecord;
 pub use records::{OffsetCommitValue, StoredRecord, read_record};
 pub use share::config::ShareGroupConfig;

@@ -11,6 +11,6 @@ mod share_partition;
 pub use acknowledgement::{AcknowledgeType, AcknowledgedRecords};
 pub use kept_state::{DeliveryState, KeptState, StateBatch};
 pub use share_partition::{
-    AcquiredRecords, DeadRecords, FoundBatch, GivenUp, MemberId, Refused, ShareLimits,
+    AcquiredRecords, DeadRecords, FoundBatch, GivenUp, MemberId, Refused, ShareCounts, ShareLimits,
     SharePartition, Wanted,
 };

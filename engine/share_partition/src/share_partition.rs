@@ -126,6 +126,19 @@ impl Run {
     }
 }
 
+/// Offsets that were given to members, and what these said, since the state was read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShareCounts {
+    /// Each as often as it was given.
+    pub delivered: i64,
+    /// Done.
+    pub accepted: i64,
+    /// Given back, for another try.
+    pub released: i64,
+    /// Given back for good.
+    pub rejected: i64,
+}
+
 /// What a share group has done with one partition.
 #[derive(Clone, Debug, Default)]
 pub struct SharePartition {
@@ -134,13 +147,14 @@ pub struct SharePartition {
     end: Offset,
     /// What lies between them, by first offsets, without gaps.
     runs: BTreeMap<Offset, Run>,
+    counts: ShareCounts,
 }
 
 impl SharePartition {
     /// Nothing was given to anybody; it begins here.
     #[must_use]
     pub fn new(start: Offset) -> Self {
-        Self { start, end: start, runs: BTreeMap::new() }
+        Self { start, end: start, ..Self::default() }
     }
 
     /// Goes on with what was kept, whoever wrote it.
@@ -180,6 +194,20 @@ impl SharePartition {
     #[must_use]
     pub fn end(&self) -> Offset {
         self.end
+    }
+
+    /// What has happened so far.
+    #[must_use]
+    pub fn counts(&self) -> ShareCounts {
+        self.counts
+    }
+
+    /// How many offsets members work on just now.
+    #[must_use]
+    pub fn in_flight(&self) -> i64 {
+        let locked =
+            self.runs.iter().filter(|(_, run)| matches!(run.state, State::Acquired { .. }));
+        locked.map(|(first, run)| run.last.since(*first) + 1).sum()
     }
 
     /// Where to look for records that can be given to somebody; `None` while too many are in work.
@@ -249,6 +277,7 @@ impl SharePartition {
                 at = last.plus(1);
             }
         }
+        self.counts.delivered += wanted.records_max - left;
         self.move_start();
         acquired
     }
@@ -290,6 +319,13 @@ impl SharePartition {
         for (first, last, said) in acknowledged.iter().flat_map(AcknowledgedRecords::pieces) {
             if last < self.start {
                 continue;
+            }
+            let offsets = last.since(first.max(self.start)) + 1;
+            match said {
+                AcknowledgeType::Accept => self.counts.accepted += offsets,
+                AcknowledgeType::Release => self.counts.released += offsets,
+                AcknowledgeType::Reject => self.counts.rejected += offsets,
+                AcknowledgeType::Gap | AcknowledgeType::Renew => {}
             }
             self.set(first.max(self.start), last, |run| match said {
                 AcknowledgeType::Accept => run.state = State::Acknowledged,

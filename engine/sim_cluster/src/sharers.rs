@@ -361,7 +361,7 @@ impl Member {
     /// Whether nothing is left to be done, as the broker tells it.
     async fn all_is_done(&mut self) -> Option<bool> {
         let group = ShareOffsetsGroup { group_id: GROUP.to_owned(), topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
+        let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
         let answer: DescribeShareGroupOffsetsResponse = self.peer.ask(&request, 1).await?;
         let ends = crate::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
         let partitions = &answer.groups.first()?.topics.first()?.partitions;

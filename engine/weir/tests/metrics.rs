@@ -3,12 +3,16 @@
 
 mod common;
 
+use common::sharer::{Sharer, said};
 use common::{Broker, batch};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
 use wire::fetch::{FetchAsk, FetchLimits, put_request};
+use wire::messages::{
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+};
 
 fn asked(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
@@ -128,4 +132,43 @@ fn whoever_is_not_prometheus_gets_an_error_and_harms_nobody() {
     let head = asked(&free, b"HEAD /metrics HTTP/1.1\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.ends_with("\r\n\r\n"), "{head}");
     broker.client().create("t", 1);
+}
+
+#[test]
+fn groups_are_told_with_their_lag_and_what_they_work_on() {
+    let free = free_on("127.0.0.9");
+    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let mut sharer = Sharer::join(broker.client(), "s", "m", "t");
+    sharer.fetch(Vec::new());
+    client.produce("t", -1, &batch(10, 10));
+    sharer.fetch(Vec::new());
+    // The one that is released is given again at once.
+    sharer.fetch(vec![said(0, 3, 1), said(4, 5, 3), said(6, 6, 2)]);
+    let partitions = vec![OffsetCommitPartition { committed_offset: 3, ..Default::default() }];
+    let topics = vec![OffsetCommitTopic { name: "t".to_owned(), partitions, ..Default::default() }];
+    let commit = OffsetCommitRequest { group_id: "a\"b".to_owned(), topics, ..Default::default() };
+    let _: OffsetCommitResponse = client.ask(&commit, 8);
+    let page = asked(&free, b"GET /metrics/groups HTTP/1.1\r\n\r\n");
+    for (name, group, wanted) in [
+        ("group_offset", r#"a\"b"#, 3.0),
+        ("group_lag_records", r#"a\"b"#, 7.0),
+        ("group_offset", "s", 6.0),
+        ("share_in_flight_records", "s", 4.0),
+        ("share_delivered_total", "s", 11.0),
+        ("share_accepted_total", "s", 4.0),
+        ("share_rejected_total", "s", 2.0),
+        ("share_released_total", "s", 1.0),
+    ] {
+        let name = format!(r#"weir_{name}{{group="{group}",topic="t",partition="0"}}"#);
+        assert_eq!(value(&page, &name), wanted, "{name}");
+    }
+    assert_eq!(value(&page, r#"weir_partition_end_offset{topic="t",partition="0"}"#), 10.0);
+    assert_eq!(value(&page, r#"weir_group_members{group="s",type="share",state="Stable"}"#), 1.0);
+    let mut describe = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    describe.args(["group", "describe", "s", "--deliveries", "-b", &broker.address]);
+    let shown = String::from_utf8(describe.output().unwrap().stdout).unwrap();
+    let row: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!(row, ["s", "t", "0", "6", "4", "4", "11", "2"], "{shown}");
 }

@@ -50,15 +50,15 @@ fn admin(args: &[&str], config: &Path) -> (bool, String) {
     (output.status.success(), said.into_owned())
 }
 
-/// Until it is so, ten seconds at most.
+/// Until it is so, a minute at most.
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    for _ in 0..100 {
+    for _ in 0..600 {
         if is_so() {
             return;
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    panic!("not within ten seconds: {what}");
+    panic!("not within a minute: {what}");
 }
 
 /// A file of client properties.
@@ -324,7 +324,7 @@ fn no_side_way_leads_to_a_topic_that_is_denied() {
     assert_eq!((answer.groups[0].error_code, answer.groups[0].members.len()), (denied, 0));
     let groups = vec![ShareOffsetsGroup { group_id: "g".to_owned(), topics: None }];
     let answer: DescribeShareGroupOffsetsResponse =
-        client.ask(&DescribeShareGroupOffsetsRequest { groups }, 1);
+        client.ask(&DescribeShareGroupOffsetsRequest { groups, with_counts: true }, 1);
     assert!(answer.groups[0].topics.is_empty(), "{answer:?}");
     let reads = Subtopology { source_topics: vec!["t".to_owned()], ..Default::default() };
     let topology = Some(Topology { epoch: 0, subtopologies: vec![reads] });

@@ -120,7 +120,7 @@ fn until_start_and_lag_are(client: &mut Client, expected: (i64, i64)) {
     let until = Instant::now() + Duration::from_secs(20);
     loop {
         let group = ShareOffsetsGroup { group_id: "g".to_owned(), topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
+        let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
         let answer: DescribeShareGroupOffsetsResponse = client.ask(&request, 1);
         let partition = &answer.groups[0].topics[0].partitions[0];
         if (partition.start_offset, partition.lag) == expected {

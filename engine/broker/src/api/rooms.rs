@@ -30,6 +30,7 @@ use model::{
     ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
 };
 use runtime::budget::Budget;
+use share_partition::ShareCounts;
 use std::rc::Rc;
 use std::sync::Arc;
 use wire::api_key::Api;
@@ -349,6 +350,24 @@ impl Shares<'_> {
         change: &Change<'_>,
     ) -> Result<Vec<TopicPartition>, ErrorCode> {
         self.0.share_sessions.change(member, change)
+    }
+
+    /// Records of a partition that a group has in flight, and what it has done; `None`: it is not led here.
+    pub(crate) async fn counts(
+        self,
+        group: &str,
+        id: TopicPartition,
+    ) -> Option<(i64, ShareCounts)> {
+        let group = group.to_owned();
+        let on_owner = move |owner: Rc<Shard>| async move {
+            owner.hosted(id)?;
+            let Some(shared) = owner.shared.find(id, &group) else {
+                return Some(Default::default());
+            };
+            let window = shared.window.borrow();
+            Some((window.in_flight(), window.counts()))
+        };
+        self.0.call(self.0.owner_of(id), on_owner).await
     }
 
     /// Does what a member asks, on the shards that own its partitions.

@@ -1,8 +1,10 @@
 //! `GET /metrics`, for Prometheus: what this broker counted, over as little HTTP as that takes.
 
+use crate::observe::group_metrics::{self, label};
 use crate::observe::logging::warning_of;
 use crate::observe::{request_counts, stages};
 use crate::shard::node::Node;
+use crate::shard::shard::Shard;
 use runtime::buffer::SharedBytes;
 use runtime::notify::Notify;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -10,9 +12,7 @@ use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer, watch};
 use std::cell::Cell;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::log_manager::SharedDir;
 
@@ -24,7 +24,7 @@ const SERVED_WITHIN: Duration = Duration::from_secs(10);
 const AT_A_TIME: usize = 16;
 
 /// Answers everyone who connects, for ever.
-pub(crate) async fn serve(node: Arc<Node>, listener: Listener) {
+pub(crate) async fn serve(shard: Rc<Shard>, listener: Listener) {
     let places = Rc::new(Notify::default());
     let taken = Rc::new(Cell::new(0));
     loop {
@@ -38,10 +38,10 @@ pub(crate) async fn serve(node: Arc<Node>, listener: Listener) {
             }
         };
         taken.set(taken.get() + 1);
-        let (node, places, taken) = (Arc::clone(&node), Rc::clone(&places), Rc::clone(&taken));
+        let (shard, places, taken) = (Rc::clone(&shard), Rc::clone(&places), Rc::clone(&taken));
         spawn(async move {
             let until = clock::now() + SERVED_WITHIN;
-            let _ = timer::before(Some(until), answer(&node, &socket)).await;
+            let _ = timer::before(Some(until), answer(&shard, &socket)).await;
             socket.shutdown();
             taken.set(taken.get() - 1);
             places.notify();
@@ -49,7 +49,7 @@ pub(crate) async fn serve(node: Arc<Node>, listener: Listener) {
     }
 }
 
-async fn answer(node: &Node, socket: &Socket) {
+async fn answer(shard: &Rc<Shard>, socket: &Socket) {
     let mut pool = ReceivePool::new(4 * REQUEST_BYTES_MAX, 0);
     let mut buffer = ReceiveBuffer::new(&mut pool);
     let ended = |bytes: &[u8]| bytes.windows(4).any(|four| four == b"\r\n\r\n");
@@ -59,7 +59,7 @@ async fn answer(node: &Node, socket: &Socket) {
             return;
         }
     }
-    let (status, body) = respond(node, buffer.bytes());
+    let (status, body) = respond(shard, buffer.bytes()).await;
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n",
@@ -74,7 +74,7 @@ async fn answer(node: &Node, socket: &Socket) {
 }
 
 /// Status line and body for a request's bytes, whatever they are.
-fn respond(node: &Node, request: &[u8]) -> (&'static str, String) {
+async fn respond(shard: &Rc<Shard>, request: &[u8]) -> (&'static str, String) {
     let line = request.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let line = String::from_utf8_lossy(line);
     let mut words = line.split(' ');
@@ -85,17 +85,13 @@ fn respond(node: &Node, request: &[u8]) -> (&'static str, String) {
                 .strip_prefix("http://")
                 .map_or(target, |named| named.find('/').map_or("/", |at| &named[at..]));
             match path.split('?').next() {
-                Some("/metrics") => ("200 OK", metrics(node)),
-                _ => ("404 Not Found", "metrics are at /metrics\n".to_owned()),
+                Some("/metrics") => ("200 OK", metrics(&shard.node)),
+                Some("/metrics/groups") => ("200 OK", group_metrics::page(shard).await),
+                _ => ("404 Not Found", "metrics are at /metrics and /metrics/groups\n".to_owned()),
             }
         }
         _ => ("400 Bad Request", "expected: GET /metrics HTTP/1.1\n".to_owned()),
     }
-}
-
-/// A name of a file as the value of a label.
-fn label(path: &Path) -> String {
-    path.display().to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
 /// What is so now: each with its labels and values.
@@ -117,7 +113,9 @@ fn put_gauges(node: &Node, out: &mut String) {
     let most = node.open_files.connections_max as f64;
     family("weir_connections_max", "As many connections as there may be.", &one(most));
     let of_dirs = |value: &dyn Fn(&SharedDir) -> Option<f64>| -> Vec<(String, f64)> {
-        let of = |dir: &SharedDir| Some((format!("{{dir=\"{}\"}}", label(&dir.path)), value(dir)?));
+        let of = |dir: &SharedDir| {
+            Some((format!("{{dir=\"{}\"}}", label(&dir.path.to_string_lossy())), value(dir)?))
+        };
         node.dirs.iter().filter_map(of).collect()
     };
     let offline = of_dirs(&|dir| Some(f64::from(u8::from(dir.health.is_offline()))));

@@ -148,6 +148,13 @@ impl SharedPartitions {
         self.all.borrow().get(&id)?.get(group).cloned()
     }
 
+    /// All whose state is known.
+    pub(crate) fn loaded(&self) -> Vec<Rc<SharedPartition>> {
+        let all = self.all.borrow();
+        let all = all.values().flat_map(BTreeMap::values);
+        all.filter(|shared| shared.loading.get() == Loading::Loaded).cloned().collect()
+    }
+
     /// The group has nothing to do with the partition any more, or begins anew.
     pub(crate) fn remove(&self, id: TopicPartition, group: &str) {
         let mut all = self.all.borrow_mut();

@@ -37,6 +37,9 @@ pub(crate) enum Verb {
         /// The members instead of the offsets
         #[arg(long)]
         members: bool,
+        /// Of share groups: records in flight, delivered and rejected, where Weir coordinates the group and leads the partition
+        #[arg(long, conflicts_with = "members")]
+        deliveries: bool,
     },
     /// Delete groups without members, with their offsets
     Delete {
@@ -104,8 +107,11 @@ fn time(text: &str) -> Result<i64, String> {
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::List { state } => list_groups(cluster, state, format).await,
-        Verb::Describe { groups, members: true } => members(cluster, groups, format).await,
-        Verb::Describe { groups, members: false } => describe(cluster, groups, format).await,
+        Verb::Describe { groups, members: true, .. } => members(cluster, groups, format).await,
+        Verb::Describe { groups, deliveries: true, .. } => {
+            share_group::deliveries(cluster, groups, format).await
+        }
+        Verb::Describe { groups, .. } => describe(cluster, groups, format).await,
         Verb::Delete { groups } => delete(cluster, groups).await,
         Verb::DeleteOffsets { group, topic } => delete_offsets(cluster, group, topic).await,
         Verb::ResetOffsets {
@@ -163,6 +169,8 @@ async fn list_groups(
 /// A group of any protocol.
 struct Shown {
     state: String,
+    /// That of the group, and that of its target assignment; classic groups tell none.
+    epochs: Option<[i32; 2]>,
     /// Members share partitions, and what is done is known record by record.
     is_share: bool,
     members: Vec<ShownMember>,
@@ -227,7 +235,7 @@ async fn described(cluster: &mut Cluster, group: &str) -> Result<Shown, String> 
         tasks: None,
     };
     let members = found.members.into_iter().map(member).collect();
-    Ok(Shown { state: found.group_state, is_share: false, members })
+    Ok(Shown { state: found.group_state, epochs: None, is_share: false, members })
 }
 
 fn assigned(assignment: DescribedAssignment) -> Assigned {
@@ -247,7 +255,8 @@ fn of_share_group(group: DescribedShareGroup) -> Shown {
         tasks: None,
     };
     let members = group.members.into_iter().map(member).collect();
-    Shown { state: group.group_state, is_share: true, members }
+    let epochs = Some([group.group_epoch, group.assignment_epoch]);
+    Shown { state: group.group_state, epochs, is_share: true, members }
 }
 
 fn of_streams_group(group: DescribedStreamsGroup) -> Shown {
@@ -263,7 +272,8 @@ fn of_streams_group(group: DescribedStreamsGroup) -> Shown {
         target: None,
     };
     let members = group.members.into_iter().map(member).collect();
-    Shown { state: group.group_state, is_share: false, members }
+    let epochs = Some([group.group_epoch, group.assignment_epoch]);
+    Shown { state: group.group_state, epochs, is_share: false, members }
 }
 
 fn of_consumer_protocol(group: DescribedConsumerGroup) -> Shown {
@@ -278,7 +288,8 @@ fn of_consumer_protocol(group: DescribedConsumerGroup) -> Shown {
         tasks: None,
     };
     let members = group.members.into_iter().map(member).collect();
-    Shown { state: group.group_state, is_share: false, members }
+    let epochs = Some([group.group_epoch, group.assignment_epoch]);
+    Shown { state: group.group_state, epochs, is_share: false, members }
 }
 
 /// Where a group is in each partition, and what it has left to do if the broker says that.
@@ -291,7 +302,7 @@ async fn position(
         return share_group::offsets(cluster, group).await;
     }
     let committed = committed(cluster, group).await?;
-    let offset = |(partition, start)| (partition, ShareOffset { start, lag: None });
+    let offset = |(partition, start)| (partition, ShareOffset { start, lag: None, counts: None });
     Ok(committed.into_iter().map(offset).collect())
 }
 
@@ -389,6 +400,8 @@ async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> 
         "ASSIGNMENT",
         "EPOCH",
         "TARGET",
+        "TARGET-EPOCH",
+        "GROUP-EPOCH",
     ]);
     let named = |assigned: &Option<Assigned>| {
         let of = |(topic, indexes): (&String, &Vec<i32>)| -> Vec<String> {
@@ -418,6 +431,8 @@ async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> 
                 json!(has.or_else(|| named(&member.assigned))),
                 json!(member.epoch),
                 json!(is_to_have.or_else(|| named(&member.target))),
+                json!(shown.epochs.map(|[_, of_target]| of_target)),
+                json!(shown.epochs.map(|[of_group, _]| of_group)),
             ]);
         }
     }

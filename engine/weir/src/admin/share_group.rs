@@ -1,9 +1,11 @@
 //! What `weir group` asks of share groups (KIP-932), whose offsets are not committed by members.
 
-use super::failures::refused;
+use super::failures::{all_fine, refused};
 use super::offsets::Partition;
+use super::view::{Format, View};
 use client::Cluster;
 use model::ErrorCode;
+use serde_json::json;
 use std::collections::BTreeMap;
 use wire::ApiKey;
 use wire::messages::{
@@ -20,6 +22,8 @@ pub(super) struct ShareOffset {
     pub(super) start: i64,
     /// Records that are not; `None`: the broker does not say.
     pub(super) lag: Option<i64>,
+    /// Records in flight, delivered and rejected, likewise.
+    pub(super) counts: Option<[i64; 3]>,
 }
 
 /// The group, if it is a share group.
@@ -43,7 +47,7 @@ pub(super) async fn offsets(
     group: &str,
 ) -> Result<BTreeMap<Partition, ShareOffset>, String> {
     let asked = ShareOffsetsGroup { group_id: group.to_owned(), topics: None };
-    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked] };
+    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked], with_counts: true };
     let address = cluster.coordinator_of(group).await?;
     let response: DescribeShareGroupOffsetsResponse = cluster.ask_at(&address, &request).await?;
     let found = response.groups.into_iter().next();
@@ -55,7 +59,9 @@ pub(super) async fn offsets(
     for topic in found.topics {
         for partition in topic.partitions.iter().filter(|one| one.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
-            let offset = ShareOffset { start: partition.start_offset, lag };
+            let counts = [partition.in_flight, partition.delivered, partition.rejected];
+            let counts = (partition.in_flight >= 0).then_some(counts);
+            let offset = ShareOffset { start: partition.start_offset, lag, counts };
             offsets.insert((topic.topic_name.clone(), partition.partition_index), offset);
         }
     }
@@ -117,4 +123,39 @@ pub(super) async fn forget(
         code => Err(refused(&topic.topic_name, code, topic.error_message.as_deref())),
     });
     Ok(told.collect())
+}
+
+/// Shows what the members of share groups do with each partition.
+pub(super) async fn deliveries(
+    cluster: &mut Cluster,
+    groups: Vec<String>,
+    format: Format,
+) -> Result<(), String> {
+    let mut view = View::new(&[
+        "GROUP",
+        "TOPIC",
+        "PARTITION",
+        "START-OFFSET",
+        "LAG",
+        "IN-FLIGHT",
+        "DELIVERED",
+        "REJECTED",
+    ]);
+    let mut failures = Vec::new();
+    for group in groups {
+        let address = cluster.coordinator_of(&group).await?;
+        if described(cluster, &address, &group).await?.is_none() {
+            failures.push(format!(
+                "{group} is no share group: `weir group list` tells each group's type"
+            ));
+            continue;
+        }
+        for ((topic, index), at) in offsets(cluster, &group).await? {
+            let place = [json!(group), json!(topic), json!(index), json!(at.start), json!(at.lag)];
+            let counts = [0, 1, 2].map(|which| json!(at.counts.map(|counts| counts[which])));
+            view.row(place.into_iter().chain(counts).collect());
+        }
+    }
+    view.show(format);
+    all_fine(failures)
 }

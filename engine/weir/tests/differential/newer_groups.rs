@@ -316,7 +316,8 @@ impl Generator {
                 let topics = self.named(2, topic, |topic| topic.topic_name.clone());
                 let topics = (!self.one_in(3)).then_some(topics);
                 let group = ShareOffsetsGroup { group_id, topics };
-                let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
+                let request =
+                    DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
                 self.plain::<_, DescribeShareGroupOffsetsResponse>(request, false)
             }
         }

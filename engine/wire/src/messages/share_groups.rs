@@ -230,6 +230,8 @@ message! {
     /// Where share groups are.
     DescribeShareGroupOffsetsRequest of DescribeShareGroupOffsets {
         groups: Vec<ShareOffsetsGroup> = Vec::new(), _,
+        // Weir's own; other brokers pass over it.
+        with_counts: bool = false, 1.. in 10_000,
     }
 }
 message! {
@@ -241,6 +243,10 @@ message! {
         lag: i64 = -1, 1..,
         error_code: i16 = 0, _,
         error_message: Option<String> = None, _,
+        // Weir's own, to who asks `with_counts`: -1 where another broker leads the partition.
+        in_flight: i64 = -1, 1.. in 10_000,
+        delivered: i64 = -1, 1.. in 10_001,
+        rejected: i64 = -1, 1.. in 10_002,
     }
 }
 message! {

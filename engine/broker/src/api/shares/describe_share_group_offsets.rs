@@ -5,7 +5,7 @@ use crate::api::rooms::{Groups, Partitions, Shares};
 use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
 use access::acl::Operation;
-use model::{ErrorCode, TopicId, TopicPartition};
+use model::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
@@ -25,10 +25,15 @@ pub(crate) async fn handle(
     let rights = groups.rights(request);
     for group in asked.groups {
         let id = group.group_id.clone();
-        let described = match rights.group(Operation::Describe, &id) {
+        let mut described = match rights.group(Operation::Describe, &id) {
             Ok(()) => describe(groups, shares, partitions, &rights, group, size).await?,
             Err(error) => Err(error),
         };
+        if asked.with_counts
+            && let Ok(group) = &mut described
+        {
+            add_counts(shares, group).await;
+        }
         response.groups.push(described.unwrap_or_else(|error| ShareOffsetsGroupResponse {
             group_id: id,
             error_code: error.code(),
@@ -37,6 +42,19 @@ pub(crate) async fn handle(
         }));
     }
     Ok(response)
+}
+
+async fn add_counts(shares: Shares<'_>, group: &mut ShareOffsetsGroupResponse) {
+    for ShareOffsetsTopicResponse { topic_id, partitions, .. } in &mut group.topics {
+        for told in partitions.iter_mut().filter(|told| told.start_offset >= 0) {
+            let partition = PartitionIndex(told.partition_index);
+            let id = TopicPartition { topic_id: *topic_id, partition };
+            if let Some((in_flight, counts)) = shares.counts(&group.group_id, id).await {
+                told.in_flight = in_flight;
+                (told.delivered, told.rejected) = (counts.delivered, counts.rejected);
+            }
+        }
+    }
 }
 
 async fn describe(
