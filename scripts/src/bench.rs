@@ -2,7 +2,7 @@
 //! runtime, interleaved in one run, shown as ratios of CPU time.
 
 use crate::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
-use crate::steps::{self, Done, run as step, top};
+use crate::steps::{self, Done, top};
 use crate::versus::Other;
 use crate::{cores, many, peers, replicas, small, stall, tail, versus};
 use std::io::{BufRead, BufReader};
@@ -39,21 +39,7 @@ const LOAD: &[&str] = &[
     "--quiet",
 ];
 pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
-    step(
-        "cargo",
-        &[
-            "build",
-            "--release",
-            "--quiet",
-            "-p",
-            "weir",
-            "-p",
-            "loadgen",
-            "-p",
-            "benches",
-            "--bins",
-        ],
-    )?;
+    steps::build_released()?;
     match scenario {
         "sink" => {
             steps::run("target/release/loadgen", &["selftest", "--rounds", &rounds.to_string()])

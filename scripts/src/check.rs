@@ -15,9 +15,10 @@ pub(crate) fn run_all_tests() -> Done {
 fn run_as_cluster_of_one() -> Done {
     let tests = ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
     let tests = tests.iter().flat_map(|test| ["--test", test]);
-    let cargo =
-        ["WEIR_CLUSTER_OF_ONE=1", "cargo", "test", "--no-fail-fast", "--quiet", "-p", "weir"];
-    steps::run("env", &cargo.into_iter().chain(tests).collect::<Vec<_>>())
+    let cargo = ["WEIR_CLUSTER_OF_ONE=1", "cargo", "test", "--no-fail-fast", "--quiet"];
+    // Of the same packages as before: for fewer cargo chooses other features, and builds the broker again.
+    let packages = ["--workspace", "--exclude", "comparators"];
+    steps::run("env", &cargo.into_iter().chain(packages).chain(tests).collect::<Vec<_>>())
 }
 
 pub(crate) fn run(without_compat: bool) -> Done {

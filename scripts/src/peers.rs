@@ -16,10 +16,7 @@ const LATENCY_SECONDS: u64 = 8;
 
 /// Runs both comparisons; what came out, in words.
 pub(crate) fn run(rounds: usize) -> Result<String, String> {
-    steps::run(
-        "cargo",
-        &["build", "--release", "--quiet", "-p", "weir", "-p", "loadgen", "--bins"],
-    )?;
+    steps::build_released()?;
     let source = librdkafka_source()?;
     let tool = source.join("examples/rdkafka_performance");
     if !tool.exists() {

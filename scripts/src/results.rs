@@ -106,7 +106,7 @@ pub(crate) fn run(name: &str) -> Done {
         _ => {}
     }
     let kept = KEPT.iter().find(|kept| kept.name == name).expect("clap knows the names");
-    steps::run("cargo", &["build", "--release", "--quiet", "-p", "loadgen"])?;
+    steps::build_released()?;
     let date = output_of("date", &["-u", "+%Y-%m-%d"])?;
     let commit = commit()?;
     let folder = format!("{date}-{name}");

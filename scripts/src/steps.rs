@@ -49,6 +49,12 @@ pub(crate) fn build_programs(packages: &[&str]) -> Done {
     run("cargo", &["build", "--quiet", "--bins"].into_iter().chain(packages).collect::<Vec<_>>())
 }
 
+/// Builds what is measured, and what measures, in target/release: always the same packages, for the same reason.
+pub(crate) fn build_released() -> Done {
+    let packages = ["-p", "weir", "-p", "loadgen", "-p", "benches"];
+    run("cargo", &[&["build", "--release", "--quiet", "--bins"], &packages[..]].concat())
+}
+
 /// Lets a script be run.
 pub(crate) fn make_executable(script: &Path) -> Done {
     use std::os::unix::fs::PermissionsExt;

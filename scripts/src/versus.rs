@@ -216,10 +216,7 @@ impl Sides {
 /// Runs it all; the tables, in Markdown.
 pub(crate) fn run(other: Other, rounds: usize) -> Result<String, String> {
     let sides = Sides { other, installed: other.installed()? };
-    steps::run(
-        "cargo",
-        &["build", "--release", "--quiet", "-p", "weir", "-p", "loadgen", "--bins"],
-    )?;
+    steps::build_released()?;
     let tool = librdkafka_source()?.join("examples/rdkafka_performance");
     if !tool.exists() {
         let dir = tool.parent().expect("in a directory").display().to_string();
