@@ -61,6 +61,8 @@ enum Mode {
     ConsumerHeartbeats,
     /// One group: from the last join to everyone's answer, against everyone asking something small
     Rebalance,
+    /// One group of the consumer protocol, ten partitions a member: until one more member has its own
+    Join,
     /// One offset a request
     Commits,
 }
@@ -73,6 +75,7 @@ fn main() -> Result<(), String> {
         match args.mode {
             Mode::Heartbeats | Mode::ConsumerHeartbeats => heartbeats(&args).await,
             Mode::Rebalance => rebalance(&args).await,
+            Mode::Join => join_large(&args).await,
             Mode::Commits => commits(&args).await,
         }
     });
@@ -252,6 +255,68 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
         beaten as f64 / args.seconds as f64,
         cpu_s / args.seconds as f64 * 100.0,
         cpu_s / beaten.max(1) as f64 * 1e6
+    );
+    Ok(())
+}
+
+/// All beat, one after the other without a pause, until nobody hears anything new. How often somebody did.
+async fn settle(seats: &mut [Seat], connection: &mut Connection) -> Result<usize, String> {
+    let mut told = 0;
+    loop {
+        let (told_before, mut has_news) = (told, false);
+        for seat in &mut *seats {
+            let epoch = seat.generation_id;
+            seat.beat_as_consumer(connection).await?;
+            told += usize::from(seat.owned.is_some());
+            has_news |= seat.generation_id != epoch;
+        }
+        if told == told_before && !has_news {
+            return Ok(told);
+        }
+    }
+}
+
+async fn join_large(args: &Args) -> Result<(), String> {
+    /// Members that ask at a time: each step of one waits for a sync.
+    const LANES: usize = 50;
+    let mut first = args.connect().await?;
+    let partitions = (10 * args.members).min(10_000);
+    create_topic(&mut first, TOPIC, partitions as i32).await?;
+    let mut lanes = Vec::new();
+    for _ in 0..LANES {
+        lanes.push((Vec::new(), args.connect().await?, Ok(0)));
+    }
+    let mut grow = async |by: usize| {
+        let began = clock::now();
+        for number in 0..by {
+            lanes[number % LANES].0.push(Seat::take(args, &mut first, "large".to_owned()).await?);
+        }
+        // What one lane gives up last another takes in the next round.
+        let mut quiet_rounds = 0;
+        while quiet_rounds < 2 {
+            let each = lanes.iter_mut().map(async |(seats, connection, told)| {
+                *told = settle(seats, connection).await;
+            });
+            runtime::all(each.collect()).await;
+            let told = lanes.iter().map(|lane| lane.2.clone()).sum::<Result<usize, _>>()?;
+            quiet_rounds += usize::from(told == 0);
+        }
+        Ok::<_, String>(clock::now().since(began) as f64 / 1e6)
+    };
+    grow(args.members - 1).await?;
+    let settled_ms = grow(1).await?;
+    let usage = || process::usage(args.broker_pid).ok_or("the broker's process is gone");
+    let (before, times) = (usage()?, 50);
+    for _ in 0..times {
+        grow(0).await?;
+    }
+    let after = usage()?;
+    let cpu_s = after.user_s + after.system_s - before.user_s - before.system_s;
+    println!(
+        "a consumer group of {} with {partitions} partitions, whose members beat without a pause: a join is settled in \
+         {settled_ms:.0} ms; a heartbeat costs {:.1} us",
+        args.members,
+        cpu_s * 1e6 / (2 * times * args.members) as f64
     );
     Ok(())
 }

@@ -4,7 +4,7 @@
 use crate::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
 use crate::steps::{self, Done, top};
 use crate::versus::Other;
-use crate::{cores, many, peers, replicas, small, stall, tail, versus};
+use crate::{cores, idle, many, peers, protocols, replicas, restart, small, stall, tail, versus};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
@@ -52,6 +52,9 @@ pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
         "tail" => tail::run(rounds),
         "cores" => cores::run(rounds),
         "groups" => groups(rounds),
+        "protocols" => protocols::run(rounds),
+        "idle" => idle::run(),
+        "restart" => restart::run(rounds),
         "small" => small::run(rounds),
         "stall" => stall::run(),
         "compaction" => compaction(rounds),
@@ -99,6 +102,7 @@ fn groups(rounds: usize) -> Done {
     for (mode, delay, args) in [
         ("heartbeats", "5", &["--groups", "1000", "--members", "4"][..]),
         ("consumer-heartbeats", "5", &["--groups", "1000", "--members", "4"]),
+        ("join", "5", &["--members", "1000"]),
         ("rebalance", "500", &["--members", "100"]),
     ] {
         with_weir(&["--group.initial.rebalance.delay.ms", delay], |address, pid, _| {

@@ -10,6 +10,7 @@ mod cores;
 mod differential;
 mod edits;
 mod exactly_once;
+mod idle;
 mod java_suites;
 mod java_tools;
 mod kafka;
@@ -20,9 +21,11 @@ mod mixed;
 mod mutants;
 mod peers;
 mod profile;
+mod protocols;
 mod python;
 mod regressions;
 mod replicas;
+mod restart;
 mod results;
 mod secure;
 mod shadow;
@@ -155,11 +158,11 @@ enum Verb {
         share: bool,
     },
     /// Whole-system measurements, as ratios in one run: the bare-ring floor; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
-    /// that only answers; groups; producers beside compaction; many partitions and connections; loadgen
+    /// that only answers; groups; their protocols; idle replicas; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
     /// beside librdkafka's performance tool; Weir beside Apache Kafka, three of each with three replicas, and beside tansu
     Bench {
         /// Which
-        #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
+        #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
         #[arg(required_unless_present_any = ["check", "update", "compare", "prove"])]
         scenario: Option<String>,
         /// Instead: counts (instructions, allocations, operations, syncs) beside those committed
@@ -199,6 +202,9 @@ enum Verb {
         /// Which
         #[arg(required = true, value_parser = results::NAMES)]
         names: Vec<String>,
+        /// Rounds of benches, and of comparisons with other brokers
+        #[arg(long, default_value_t = 3)]
+        rounds: usize,
     },
 }
 
@@ -235,7 +241,9 @@ fn main() -> ExitCode {
         }
         Verb::Soak { minutes } => soak::run(minutes).map(drop),
         Verb::Profile { scenario, seconds } => profile::run(&scenario, seconds),
-        Verb::Results { names } => names.iter().try_for_each(|name| results::run(name)),
+        Verb::Results { names, rounds } => {
+            names.iter().try_for_each(|name| results::run(name, rounds))
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

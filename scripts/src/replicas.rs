@@ -59,7 +59,7 @@ pub(crate) fn run(rounds: usize) -> Result<String, String> {
 }
 
 /// One program, alone in its directory.
-fn start(command: &mut Command, home: &Path, address: &str) -> Result<Server, String> {
+pub(crate) fn start(command: &mut Command, home: &Path, address: &str) -> Result<Server, String> {
     let log = std::fs::File::create(home.join("log")).map_err(|error| error.to_string())?;
     let error_log = log.try_clone().map_err(|error| error.to_string())?;
     let server = command.stdin(Stdio::null()).stdout(log).stderr(error_log).spawn();

@@ -71,7 +71,7 @@ const KEPT: [Kept; 11] = [
 ];
 
 /// Their names.
-pub(crate) const NAMES: [&str; 18] = [
+pub(crate) const NAMES: [&str; 24] = [
     "default",
     "partitions",
     "consumers",
@@ -90,22 +90,27 @@ pub(crate) const NAMES: [&str; 18] = [
     "floor",
     "tail",
     "many",
+    "small",
+    "stall",
+    "restart",
+    "groups",
+    "protocols",
+    "idle",
 ];
-/// Rounds of the comparison with librdkafka's tool, and with another broker.
+/// Rounds of the comparison with librdkafka's tool.
 const PEER_ROUNDS: usize = 5;
-const VERSUS_ROUNDS: usize = 3;
-const BENCH_ROUNDS: usize = 3;
 
-pub(crate) fn run(name: &str) -> Done {
+pub(crate) fn run(name: &str, rounds: usize) -> Done {
     match name {
         "librdkafka" => return beside_librdkafka(),
-        "kafka" => return beside(name, Other::Kafka),
-        "tansu" => return beside(name, Other::Tansu),
+        "kafka" => return beside(name, Other::Kafka, rounds),
+        "tansu" => return beside(name, Other::Tansu, rounds),
         "soak" => return of_soak(),
-        "floor" | "tail" | "many" => return of_bench(name),
         _ => {}
     }
-    let kept = KEPT.iter().find(|kept| kept.name == name).expect("clap knows the names");
+    let Some(kept) = KEPT.iter().find(|kept| kept.name == name) else {
+        return of_bench(name, rounds);
+    };
     steps::build_released()?;
     let date = output_of("date", &["-u", "+%Y-%m-%d"])?;
     let commit = commit()?;
@@ -157,9 +162,9 @@ fn beside_librdkafka() -> Done {
     keep("librdkafka", &commit, &text, &medians.join("; "))
 }
 
-fn beside(file: &str, other: Other) -> Done {
+fn beside(file: &str, other: Other, rounds: usize) -> Done {
     let commit = commit()?;
-    let said = versus::run(other, VERSUS_ROUNDS)?;
+    let said = versus::run(other, rounds)?;
     let ratio = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         (cells.get(1)?.contains("broker CPU") && cells.len() > 4).then(|| cells[4].to_owned())
@@ -173,7 +178,7 @@ fn beside(file: &str, other: Other) -> Done {
              `weir.durability=os`), fsync that it survives a power cut (Kafka's \
              `log.flush.interval.messages=1`; Weir's default). Kafka has a heap of 1 GB and the flags of its \
              own start script",
-            "bulk, small, fsync, small batches at 20,000/s and 100,000/s, librdkafka",
+            "bulk, small, fsync, small batches at 20,000, 100,000 and 200,000/s, no linger, librdkafka",
         ),
         Other::Tansu => (
             tansu::VERSION,
@@ -185,7 +190,7 @@ fn beside(file: &str, other: Other) -> Done {
     };
     let text = format!(
         "Weir and {name} {version}, each alone on the machine with its driver, interleaved, medians of \
-         {VERSUS_ROUNDS} rounds. acks=all on one node: {promises}; each run is warmed up for 12 s. Two cores \
+         the rounds (`--rounds {rounds}`). acks=all on one node: {promises}; each run is warmed up for 12 s. Two cores \
          for broker and driver together: the times measure the pair, CPU per record is the figure to take \
          along.\n\n{said}"
     );
@@ -202,11 +207,11 @@ fn of_soak() -> Done {
 }
 
 /// What `cargo xtask bench NAME` prints, with its medians as the figure.
-fn of_bench(name: &str) -> Done {
+fn of_bench(name: &str, rounds: usize) -> Done {
     let commit = commit()?;
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
     let output = Command::new(program)
-        .args(["bench", name, "--rounds", &BENCH_ROUNDS.to_string()])
+        .args(["bench", name, "--rounds", &rounds.to_string()])
         .stderr(Stdio::inherit())
         .current_dir(top())
         .output()
@@ -218,9 +223,15 @@ fn of_bench(name: &str) -> Done {
     // Without what it built first, and how long that took.
     let said: Vec<&str> =
         said.lines().skip_while(|line| line.starts_with("==>") || line.ends_with(" s")).collect();
-    let is_figure = |line: &&&str| line.starts_with("median") || line.contains(" bytes");
-    let figures: Vec<&str> = said.iter().filter(is_figure).map(|line| line.trim()).collect();
-    let text = format!("Medians of {BENCH_ROUNDS} rounds.\n\n```\n{}\n```", said.join("\n"));
+    let is_figure = |line: &&&str| {
+        line.starts_with("median") || line.starts_with("figure") || line.contains(" bytes")
+    };
+    let figures: Vec<&str> = said
+        .iter()
+        .filter(is_figure)
+        .map(|line| line.trim().trim_start_matches("figure: "))
+        .collect();
+    let text = format!("With `--rounds {rounds}`.\n\n```\n{}\n```", said.join("\n"));
     keep(name, &commit, &text, &figures.join("; "))
 }
 

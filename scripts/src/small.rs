@@ -27,7 +27,7 @@ const ROWS: [(&str, &[&str], &str); 9] = [
 ];
 
 pub(crate) fn run(rounds: usize) -> Done {
-    println!("medians of {} rounds; {LOAD}", rounds.max(1));
+    println!("{LOAD}; medians of {} rounds", rounds.max(1));
     let mut costs: [Vec<f64>; ROWS.len()] = Default::default();
     let mut wake_ups: [Vec<f64>; ROWS.len()] = Default::default();
     for round in 0..rounds.max(1) {
@@ -60,6 +60,8 @@ pub(crate) fn run(rounds: usize) -> Done {
         let (cost, wake_ups) = (median(costs[row].clone()), median(wake_ups[row].clone()));
         println!("  {cost:6.3} {:6.2} {wake_ups:7.1}  {name}", cost / bare);
     }
+    let [one, all] = [1, 3].map(|row| median(costs[row].clone()) / bare);
+    println!("median: acks=1 costs {one:.2} times the bare server, acks=all {all:.2}");
     Ok(())
 }
 

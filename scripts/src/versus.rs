@@ -63,6 +63,18 @@ const BESIDE_KAFKA: &[Load] = &[
         weir: &[],
         other: "",
     },
+    Load {
+        name: "small batches, 200,000 records/s, in Kafka's favour: Weir syncs, Kafka answers from page cache",
+        loadgen: "--rate 200k --partitions 12",
+        weir: &[],
+        other: "",
+    },
+    Load {
+        name: "no linger, 200 connections, in Kafka's favour: Weir syncs, Kafka answers from page cache",
+        loadgen: "--rate 5k --partitions 12 --producers 200 --consumers 2 --linger-ms 0",
+        weir: &[],
+        other: "",
+    },
 ];
 /// What a search is given; both sides have been warmed up before.
 const SEARCH: &str =
@@ -91,7 +103,8 @@ const BESIDE_TANSU: &[Load] = &[
         other: tansu::MEMORY,
     },
 ];
-const SHOWN: [(&str, &str); 5] = [
+const SHOWN: [(&str, &str); 6] = [
+    ("records/s acknowledged", "/throughput/acknowledged_per_s"),
     ("broker CPU s per million records", "/resources/broker/cpu_s_per_million_records"),
     ("produce p99 ms", "/latency/produce/p99_ms"),
     ("end-to-end p50 ms", "/latency/end_to_end/p50_ms"),
@@ -182,7 +195,8 @@ impl Sides {
                 let warm = "--rate 50k --partitions 12 --duration 20s";
                 loadgen_result(warm, address, pid, &home.join("warm"))?;
                 let left = loadgen_left(SEARCH, address, pid, &home.join("search"), "search.json")?;
-                rate = number(&left, "/confirmed_rate")?;
+                // On a machine that stalls no rate may keep it.
+                rate = number(&left, "/confirmed_rate").unwrap_or(0.0);
                 Ok(())
             })?;
             Ok(vec![rate])
