@@ -111,11 +111,17 @@ impl Drop for Jvm {
 }
 
 /// The class path, its jars fetched once.
-fn classes() -> Result<String, String> {
-    let libs = kafka::libs()?;
-    let home = top().join("target/compat/kafka-tests").join(kafka::VERSION);
-    let own = JARS
-        .map(|(artifact, classifier)| ("org.apache.kafka", artifact, kafka::VERSION, classifier));
+fn classes(version: &str) -> Result<String, String> {
+    let libs = kafka::libs_of(version)?;
+    let home = top().join("target/compat/kafka-tests").join(version);
+    let own =
+        JARS.map(|(artifact, classifier)| ("org.apache.kafka", artifact, version, classifier));
+    let mut own = own.to_vec();
+    if version == kafka::NEWEST {
+        // There what tests share has jars of its own.
+        let shared = ["kafka-streams", "kafka-clients"];
+        own.extend(shared.map(|artifact| ("org.apache.kafka", artifact, version, "test-fixtures")));
+    }
     let others = OTHERS.map(|(group, artifact, version)| (group, artifact, version, ""));
     let tests = kafka::fetch(&home, &[&own[..], &others[..]].concat(), "slf4j-simple-1.7.36.jar")?;
     Ok(format!("{}/*:{}/*", libs.display(), tests.display()))
@@ -236,7 +242,7 @@ pub(crate) fn streams_smoke(
         let start = |who: &str, what: &str| {
             let main = "org.apache.kafka.streams.tests.StreamsSmokeTest";
             let properties = streams_properties(&work, who, &broker.address, protocol)?;
-            Jvm::start(&work, who, &classes()?, main, &[&properties, what])
+            Jvm::start(&work, who, &classes(kafka::NEWEST)?, main, &[&properties, what])
         };
         let first = start("first", "process")?;
         sleep(Duration::from_secs(10));
@@ -290,7 +296,7 @@ pub(crate) fn log_compaction(
         let mut tester = Jvm::start(
             &work,
             "tester",
-            &classes()?,
+            &classes(kafka::VERSION)?,
             "kafka.tools.LogCompactionTester",
             &arguments,
         )?;

@@ -11,6 +11,7 @@ mod differential;
 mod edits;
 mod exactly_once;
 mod idle;
+mod java_groups;
 mod java_suites;
 mod java_tools;
 mod kafka;
@@ -118,6 +119,12 @@ enum Verb {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
+    /// A cluster of Apache Kafka and Weir, whose brokers are killed, paused and wiped under load (needs Java and Maven)
+    Mixed {
+        /// How many kills; some 600 an hour
+        #[arg(long, default_value_t = 500)]
+        kills: u32,
+    },
     /// A job in transactions while its workers and the broker are killed; its history is checked
     ExactlyOnce {
         /// Seconds of kills
@@ -220,6 +227,7 @@ fn main() -> ExitCode {
         }
         Verb::Sim { rig, seed, runs } => check::sim(&rig, seed, runs),
         Verb::Kill { cycles, seed } => check::rig("storage", "kill_9", "WEIR_KILLS", cycles, seed),
+        Verb::Mixed { kills } => mixed::run(kills),
         Verb::Chaos { troubles, seed } => mixed::run_chaos(troubles, seed),
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {

@@ -9,8 +9,8 @@ use crate::started::empty_home;
 use crate::steps::{self, Done, free_address, top};
 use std::path::Path;
 
-/// So long brokers are killed and started again.
-const SECONDS: &str = "30";
+/// Brokers that a short run kills and starts again.
+pub(crate) const KILLS: u32 = 5;
 
 /// What groups and transactions rest on is on all three brokers. A killed one is soon known to be gone.
 const SETTINGS: &str = "offsets.topic.replication.factor=3\noffsets.topic.num.partitions=4\n\
@@ -18,11 +18,22 @@ const SETTINGS: &str = "offsets.topic.replication.factor=3\noffsets.topic.num.pa
     broker.rack=east\nreplica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector\n\
     broker.heartbeat.interval.ms=500\nbroker.session.timeout.ms=3000\n";
 
+/// The controller drops the start of its log every minute: who comes then needs a snapshot.
+const SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=4096\nmetadata.log.segment.ms=5000\n\
+    metadata.max.retention.ms=1000\n";
+
 /// Has the script judge a cluster: Kafka's address, the controllers', its directory and, if it runs, its process.
-fn judge(libs: &Path, address: &str, controllers: &str, home: &Path, process: u32) -> Done {
+fn judge(
+    libs: &Path,
+    address: &str,
+    controllers: &str,
+    home: &Path,
+    process: u32,
+    kills: u32,
+) -> Done {
     let (classes, home) = (libs.display().to_string(), home.display().to_string());
-    let (weir, process) = (program()?, process.to_string());
-    let arguments = [address, controllers, &weir, &home, &classes, SECONDS, &process];
+    let (weir, process, kills) = (program()?, process.to_string(), kills.to_string());
+    let arguments = [address, controllers, &weir, &home, &classes, &kills, &process];
     run_script("mixed.py", &arguments)
 }
 
@@ -78,21 +89,21 @@ pub(crate) fn run_under_weir() -> Done {
     );
     let written = std::fs::write(home.join("server.properties"), properties);
     written.map_err(|error| error.to_string())?;
-    judge(&libs, &listen, &controllers, &home, 0)
+    judge(&libs, &listen, &controllers, &home, 0, KILLS)
 }
 
 /// Under a controller of Apache Kafka, in its broker.
-pub(crate) fn run() -> Done {
+pub(crate) fn run(kills: u32) -> Done {
     println!("==> a cluster of Apache Kafka {} and Weir", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?;
     // The last one is for this program.
-    let settings = format!("{SETTINGS}weir.controller=$CONTROLLER\n");
+    let settings = format!("{SETTINGS}{SNAPSHOTS}weir.controller=$CONTROLLER\n");
     kafka::with_broker(&libs, &settings, |address, process, home| {
         let settings = std::fs::read_to_string(home.join("server.properties"));
         let settings = settings.map_err(|error| error.to_string())?;
         let mut lines = settings.lines();
         let controller = lines.find_map(|line| line.strip_prefix("weir.controller="));
         let controller = controller.ok_or("its controller is not noted")?;
-        judge(&libs, address, controller, home, process)
+        judge(&libs, address, controller, home, process, kills)
     })
 }

@@ -5,7 +5,7 @@
 use crate::compat::Broker;
 use crate::python::install_python;
 use crate::steps::{self, Done, free_address, top, works};
-use crate::{connect, java_suites, java_tools, kafka, kgo, mixed, secure, shadow};
+use crate::{connect, java_groups, java_suites, java_tools, kafka, kgo, mixed, secure, shadow};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -28,7 +28,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The suites, by name.
-pub(crate) const SUITES: [&str; 15] = [
+pub(crate) const SUITES: [&str; 16] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -39,6 +39,7 @@ pub(crate) const SUITES: [&str; 15] = [
     "log-compaction-tester",
     "connect",
     "java-tools",
+    "java-groups",
     "secure",
     "shadow",
     "mixed",
@@ -146,7 +147,10 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
         return shadow::run();
     }
     if suite == "mixed" {
-        return mixed::run();
+        return mixed::run(mixed::KILLS);
+    }
+    if suite == "java-groups" {
+        return java_groups::run();
     }
     if suite == "controllers" {
         return mixed::run_under_weir();

@@ -1,20 +1,24 @@
 """A cluster of Apache Kafka and Weir: copies on both, leaders on both, kill -9 of either, partitions moved there and back.
 
-Arguments: Kafka's address, its controller's, the program weir, a directory, the classes of Kafka, seconds of kills, Kafka's
+Arguments: Kafka's address, its controller's, the program weir, a directory, the classes of Kafka, how many kills, Kafka's
 process. Several controllers are to be Weir's: they, and Kafka, are started here.
 What was acknowledged with acks=all is there in the end, once, in its order, whoever leads.
 """
 
 import atexit
+import glob
 import json
 import os
 import random
+import re
+import shutil
 import signal
 import socket
 import struct
 import subprocess
 import sys
 import time
+from collections import Counter
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -22,7 +26,7 @@ from witness import Transactor, Worker, Writer, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
 RACKS = {1: "east", 5: "west", 6: "north"}
-KAFKA, CONTROLLER, WEIR, HOME, CLASSES, SECONDS, PROCESS = sys.argv[1:8]
+KAFKA, CONTROLLER, WEIR, HOME, CLASSES, KILLS, PROCESS = sys.argv[1:8]
 CONTROLLERS = {11 + place: address for place, address in enumerate(CONTROLLER.split(","))} if "," in CONTROLLER else {}
 
 
@@ -38,10 +42,13 @@ TOPIC, PARTITIONS = "mixed", 3
 rng = random.Random(int(os.environ.get("WEIR_SEED", "1")))
 
 
+def java(name):
+    return ["java", "-Xmx200M", "-XX:TieredStopAtLevel=1", "-cp", f"{CLASSES}/*", f"org.apache.kafka.tools.{name}"]
+
+
 def tool(name, *arguments):
     """One of Kafka's own tools."""
-    command = ["java", "-Xmx200M", "-XX:TieredStopAtLevel=1", "-cp", f"{CLASSES}/*", f"org.apache.kafka.tools.{name}"]
-    ran = subprocess.run(command + list(arguments), capture_output=True, text=True, timeout=90)
+    ran = subprocess.run(java(name) + list(arguments), capture_output=True, text=True, timeout=90)
     assert ran.returncode == 0, f"{name} {arguments}: {ran.stdout} {ran.stderr}"
     return ran.stdout
 
@@ -53,10 +60,10 @@ class Weir:
         self.node, self.process = node, None
         self.start()
 
-    def start(self):
+    def start(self, *more):
         log = open(os.path.join(HOME, f"weir-{self.node}.log"), "a")
         self.process = subprocess.Popen(
-            [WEIR, "serve", "--process.roles", "broker", "--node.id", str(self.node)]
+            [WEIR, "serve", "--process.roles", "broker", "--node.id", str(self.node), *more]
             + ["--controller.quorum.bootstrap.servers", CONTROLLER, "--weir.tail.cache.bytes", "16777216"]
             + ["--broker.heartbeat.interval.ms", "500", "--broker.rack", RACKS[self.node], "--replica.selector.class", "RackAwareReplicaSelector"]
             # As Kafka has them: whoever is asked first makes these topics, and all count with them.
@@ -152,21 +159,20 @@ def partitions(topic):
     return AdminClient({"bootstrap.servers": KAFKA}).list_topics(topic, timeout=10).topics[topic].partitions
 
 
-def listens(port):
-    """Brokers do once they are members again."""
-    with socket.create_connection(("127.0.0.1", port), 1):
-        return True
-
-
 def all_in_sync(topic):
     return lambda: all(len(p.isrs) == len(p.replicas) and p.leader >= 0 for p in partitions(topic).values())
 
 
-def reassign(topic, replicas, *more):
+def plan_file(topic, replicas):
     plan = {"version": 1, "partitions": [{"topic": topic, "partition": p, "replicas": r} for p, r in replicas.items()]}
     file = os.path.join(HOME, "plan.json")
     with open(file, "w") as out:
         json.dump(plan, out)
+    return file
+
+
+def reassign(topic, replicas, *more):
+    file = plan_file(topic, replicas)
     return tool("reassign.ReassignPartitionsCommand", "--bootstrap-server", KAFKA, "--reassignment-json-file", file, *more)
 
 
@@ -218,6 +224,95 @@ def share(count):
     assert values == list(range(count)), f"{len(set(values))} of {len(values)}: {told[-400:]}"
 
 
+def whole():
+    """No copy of anything is missing."""
+    topics = AdminClient({"bootstrap.servers": KAFKA, "log_level": 0}).list_topics(timeout=10).topics.values()
+    return all(len(p.isrs) == len(p.replicas) and p.leader >= 0 for topic in topics for p in topic.partitions.values())
+
+
+def hand_leadership_back():
+    """Else whoever is killed least leads and coordinates everything."""
+    subprocess.run([WEIR, "cluster", "elect-leaders", "-b", KAFKA], capture_output=True, timeout=60)
+
+
+def shadow(weir):
+    """A broker that stays fenced copies a partition, and the move to it is taken back."""
+    weir.stop()
+    weir.start("--weir.replica.mode", "shadow")
+    before = set(glob.glob(f"{HOME}/weir-{weir.node}/partitions/*"))
+    # Kafka's tool knows no fenced brokers.
+    plan, moves = plan_file("moved", {0: [1, weir.node]}), [WEIR, "cluster", "-b", KAFKA, "reassign"]
+    subprocess.run([*moves, "execute", plan, "--throttle", "1000000"], check=True, timeout=60)
+    segments = lambda: glob.glob(f"{HOME}/weir-{weir.node}/partitions/*/*.log")
+    until("the shadow's copy", lambda: {os.path.dirname(segment) for segment in segments()} - before)
+    assert partitions("moved")[0].isrs == [1]
+    subprocess.run([*moves, "cancel", plan], check=True, timeout=60)
+    until("a move taken back", lambda: partitions("moved")[0].replicas == [1])
+    weir.stop()
+    weir.start()
+    until("copies after a shadow", whole, 90)
+
+
+def troubles(kafka, weirs, controllers):
+    """Until there were so many kills. The first ones are one of each kind."""
+    done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"]
+    while first or done["kill"] + done["wipe"] + done["kill of Kafka"] < int(KILLS):
+        kind = first.pop(0) if first else rng.choices(["kill", "wipe", "stop", "pause", "kill of Kafka"], [80, 8, 5, 4, 3])[0]
+        weir = rng.choice(list(weirs.values()))
+        if controllers and kind != "kill of Kafka" and rng.random() < 0.5:
+            kill_a_controller(controllers)
+            done["kill of a controller"] += 1
+        if kind == "kill of Kafka":
+            kafka.kill()
+            kafka.start()
+        elif kind == "pause":
+            weir.process.send_signal(signal.SIGSTOP)
+            time.sleep(1 + rng.random() * 4)
+            weir.process.send_signal(signal.SIGCONT)
+        else:
+            weir.stop() if kind == "stop" else weir.kill()
+            if kind == "wipe":
+                shutil.rmtree(os.path.join(HOME, f"weir-{weir.node}"))
+            time.sleep(rng.random() * 2)
+            weir.start()
+            # It listens before it is a member again, and answers once it is.
+            until(f"broker {weir.node} after a {kind}", lambda: coordinator(WEIRS[weir.node], "first", 0), 90)
+        until(f"copies after a {kind}", whole, 180)
+        hand_leadership_back()
+        done[kind] += 1
+        if sum(done.values()) % 50 == 0:
+            say(dict(done))
+    say(dict(done))
+
+
+def ask_kafkas_tools():
+    at = f"127.0.0.1:{WEIRS[5]}"
+    features = tool("FeatureCommand", "--bootstrap-server", at, "describe", "--node-id", "5")
+    assert re.search(r"metadata.version\s+SupportedMinVersion: 3.7-IV0", features), features
+    assert "LeaderId" in tool("MetadataQuorumCommand", "--bootstrap-server", at, "describe", "--status")
+    # It ends by itself only where copies differ.
+    options = ["--broker-list", ALL, "--topics-include", TOPIC, "--time", "-2", "--report-interval-ms", "500"]
+    command = ["timeout", "90", *java("ReplicaVerificationTool"), *options]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as verifier:
+        agree = any("max lag is 0" in line for line in verifier.stdout)
+        verifier.terminate()
+    assert agree, "kafka-replica-verification does not find the copies equal"
+
+
+def compare_segments():
+    """Kafka's own reader finds the same batches in the files of a Weir that was stopped as in Kafka's."""
+    def batches(files):
+        told = tool("DumpLogSegments", "--files", ",".join(sorted(files)))
+        return re.findall(r"baseOffset: (\d+) .*partitionLeaderEpoch: (\d+) .* crc: (\d+) isvalid: true", told)
+
+    with open(f"{HOME}/data/{TOPIC}-0/partition.metadata") as told:
+        topic_id = told.read().split()[-1]
+    theirs = batches(glob.glob(f"{HOME}/data/{TOPIC}-0/*.log"))
+    ours = batches(glob.glob(f"{HOME}/weir-5/partitions/{topic_id}-0/*.log"))
+    assert theirs and ours == theirs, f"{len(ours)} batches of Weir are not the {len(theirs)} of Kafka"
+    say(f"kafka-dump-log finds the same {len(ours)} batches on both")
+
+
 def main():
     kafka, controllers = Kafka(), {node: Controller(node) for node in CONTROLLERS}
     atexit.register(kafka.end)
@@ -239,12 +334,13 @@ def main():
     tool("TopicCommand", *create, "exact", "--replica-assignment", placed, "--config", "min.insync.replicas=2")
     tool("TopicCommand", *create, "moved", "--replica-assignment", "1,1")
     until("copies", all_in_sync(TOPIC))
-    transactor, worker = Transactor(ALL, "exact", 3), Worker(ALL, TOPIC)
-    transactor.start()
-    worker.start()
-    writer, mover = Writer(ALL, TOPIC, PARTITIONS), Writer(ALL, "moved", 2)
-    writer.start()
-    mover.start()
+    # All is remembered, and read a dozen times: a long run writes more slowly.
+    rest = max(0.002, int(KILLS) / 5000)
+    writer, mover = Writer(ALL, TOPIC, PARTITIONS, rest), Writer(ALL, "moved", 2, rest)
+    transactor, workers = Transactor(ALL, "exact", 3), [Worker(ALL, TOPIC, protocol) for protocol in ["classic", "consumer"]]
+    transactor.rest += rest
+    for thread in [transactor, *workers, writer, mover]:
+        thread.start()
 
     check_coordinators()
     share(1200)
@@ -256,40 +352,20 @@ def main():
         until(f"moved {what}", is_moved)
         say(f"partitions moved {what} while they are written")
 
-    troubles, kills, kafka_kills, controller_kills = 0, 0, 0, 0
-    ends_at = time.time() + float(SECONDS)
-    while time.time() < ends_at:
-        node = rng.choice(list(WEIRS))
-        troubles += 1
-        if troubles % 6 == 3:
-            kafka.kill()
-            kafka_kills += 1
-            kafka.start()
-            until("copies after a kill of Kafka", all_in_sync(TOPIC), 120)
-            continue
-        if controllers and troubles % 2:
-            kill_a_controller(controllers)
-            controller_kills += 1
-        if rng.random() < 0.25:
-            weirs[node].stop()
-        else:
-            weirs[node].kill()
-            kills += 1
-        time.sleep(rng.random() * 3)
-        weirs[node].start()
-        until(f"broker {node} after a kill", lambda: listens(WEIRS[node]), 90)
-        until("copies after a kill", all_in_sync(TOPIC), 90)
-    say(f"{kills} kills of Weir, {kafka_kills} of Kafka, {controller_kills} of controllers of Weir")
+    shadow(weirs[5])
+    say("a shadow copies and is never in sync; a throttled move is taken back")
+    troubles(kafka, weirs, controllers)
 
     writer.ends = mover.ends = transactor.ends = True
     for thread in [writer, mover, transactor]:
         thread.join(150)
     transactor.check(lambda: read(ALL, "exact", 3))
     say(f"{len(transactor.committed)} transactions are whole, {len(transactor.aborted)} left no trace")
-    until("a group to the end", lambda: worker.polled >= writer.written(), 90)
-    worker.ends = True
-    worker.join(30)
-    assert not worker.wrong, f"a group went back: {worker.wrong[:3]}"
+    for worker in workers:
+        until(f"a {worker.protocol} group to the end", lambda: worker.polled >= writer.written(), 90)
+        worker.ends = True
+        worker.join(30)
+        assert not worker.wrong, f"a {worker.protocol} group went back: {worker.wrong[:3]}"
     mover.check(lambda: read(ALL, "moved", 2), "after the moves")
     for leader in [1, 5, 6]:
         order = [leader] + [node for node in [1, 5, 6] if node != leader]
@@ -301,8 +377,10 @@ def main():
             by_rack = lambda: read(ALL, TOPIC, PARTITIONS, RACKS[near], near)
             writer.check(by_rack, f"led by {leader}, read from {near}")
     say(f"{writer.written() + mover.written()} acknowledged records are there, whoever leads and whoever is read from")
+    ask_kafkas_tools()
     for weir in weirs.values():
         weir.stop()
+    compare_segments()
 
 
 main()

@@ -152,13 +152,15 @@ class Transactor(threading.Thread):
 class Worker(threading.Thread):
     """A member of a group: it commits how far it is, and never goes back behind that."""
 
-    def __init__(self, servers, topic):
+    def __init__(self, servers, topic, protocol="classic"):
         super().__init__(daemon=True)
+        self.protocol = protocol
         self.servers, self.topic, self.ends, self.committed, self.polled, self.wrong = servers, topic, False, {}, 0, []
 
     def run(self):
-        settings = QUIET | {"bootstrap.servers": self.servers, "group.id": "workers", "enable.auto.commit": False}
-        consumer = Consumer(settings | {"auto.offset.reset": "earliest", "session.timeout.ms": 10000})
+        settings = QUIET | {"bootstrap.servers": self.servers, "group.id": f"{self.protocol}-workers", "enable.auto.commit": False}
+        settings |= {"session.timeout.ms": 10000} if self.protocol == "classic" else {"group.protocol": self.protocol}
+        consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
         consumer.subscribe([self.topic])
         while not self.ends:
             message = consumer.poll(0.2)
