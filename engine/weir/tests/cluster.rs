@@ -594,7 +594,11 @@ fn write_until(leader: &mut Client, wanted: ErrorCode, in_sync: &[i32]) {
         let (error, _) = leader.produce("t", -1, &batch(1, 100)).unwrap();
         let asked = MetadataRequest { topics: None, ..Default::default() };
         let told: MetadataResponse = leader.ask(&asked, 9);
-        let partitions = told.topics.into_iter().flat_map(|topic| topic.partitions);
+        let partitions = told
+            .topics
+            .into_iter()
+            .filter(|topic| topic.name.as_deref() == Some("t"))
+            .flat_map(|topic| topic.partitions);
         let mut found: Vec<i32> = partitions.flat_map(|one| one.isr_nodes).collect();
         found.sort_unstable();
         if error == wanted.code() && found == in_sync {
@@ -661,4 +665,21 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
     cluster.settings = &[];
     cluster.nodes[2] = cluster.start_one(2);
     write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
+}
+
+#[test]
+fn an_idle_partition_is_copied_as_soon_as_it_has_a_record() {
+    let mut cluster = Cluster::new();
+    // No roll call comes by itself.
+    cluster.settings = &["--replica.lag.time.max.ms=600000"];
+    cluster.start();
+    let mut leader = cluster.with_topic_on(&[1, 2, 3], "3");
+    for round in 0..3 {
+        write_until(&mut leader, ErrorCode::None, &[1, 2, 3]);
+        // New metadata brings one, which finds the partition idle.
+        leader.create(&format!("other-{round}"), 3);
+        std::thread::sleep(Duration::from_secs(1));
+        let is_acknowledged = |_| leader.produce("t", -1, &batch(1, 100)).unwrap().0 == 0;
+        assert!((0..20).any(is_acknowledged), "round {round}");
+    }
 }
