@@ -17,6 +17,8 @@ pub(crate) struct Member {
     /// It asks to be let go.
     pub(super) wants_to_leave: Cell<bool>,
     pub(super) may_leave: Cell<bool>,
+    /// Of the controller that its metadata comes from.
+    pub(super) controller_epoch: Cell<i32>,
     /// When the controller answered last.
     pub(super) heard_at: Cell<Nanos>,
     /// When it answered again after a session had run out.

@@ -146,6 +146,9 @@ impl Observer {
         self.take(connection, found).await?;
         if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
             self.member.known_as_of.set(sent_at);
+            if self.member.controller_epoch.replace(self.leader_epoch) != self.leader_epoch {
+                self.member.changed.notify();
+            }
         }
         Ok(())
     }

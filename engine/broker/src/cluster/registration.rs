@@ -206,12 +206,12 @@ pub(super) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
         }
         let has_its_place = member.is_unfenced.get() || shard.node.stays_fenced();
         let is_settled = has_its_place && !member.wants_to_leave.get();
-        let seen = (member.is_caught_up.get(), member.wants_to_leave.get());
-        let next = if is_settled { every } else { SOON.min(every) };
-        let moved = || {
-            let now = (member.is_caught_up.get(), member.wants_to_leave.get());
-            (now != seen).then_some(())
+        // A new controller is told at once: by this connection it will notice if the process ends.
+        let now = || {
+            (member.is_caught_up.get(), member.wants_to_leave.get(), member.controller_epoch.get())
         };
+        let (seen, next) = (now(), if is_settled { every } else { SOON.min(every) });
+        let moved = || (now() != seen).then_some(());
         timer::before(Some(clock::now() + next), member.changed.until(moved)).await;
     }
 }
