@@ -27,7 +27,7 @@ fn errors_say_what_is_wrong_and_what_to_do() {
     std::fs::write(at("kafka.toml"), "listeners=PLAINTEXT://:9092\n").unwrap();
     std::fs::write(at("near.toml"), "log.segment.byte = 1\n").unwrap();
     std::fs::write(at("list.toml"), "log.dirs = [\"a\"]\n").unwrap();
-    std::fs::write(at("secure.properties"), "ssl.keystore.location=/k\n").unwrap();
+    std::fs::write(at("secure.properties"), "listeners=SSL://127.0.0.1:0\n").unwrap();
     std::fs::write(at("file"), "").unwrap();
     std::os::unix::fs::symlink("/no/such/place", at("link")).unwrap();
     for (args, code, said) in [
@@ -35,7 +35,7 @@ fn errors_say_what_is_wrong_and_what_to_do() {
         (["serve", "--config", &at("kafka.toml")], 2, ".properties"),
         (["serve", "--config", &at("near.toml")], 2, "is it log.segment.bytes?"),
         (["serve", "--config", &at("list.toml")], 2, "type array"),
-        (["serve", "--config", &at("secure.properties")], 2, "no TLS"),
+        (["serve", "--config", &at("secure.properties")], 2, "ssl.keystore.location"),
         (["serve", "--config", &at("none.toml")], 2, "none.toml: No such file"),
         (["serve", "--log.dirs", &at("link")], 1, "a link that leads nowhere"),
         (["serve", "--log.dirs", &at("file")], 1, "Not a directory"),

@@ -145,7 +145,7 @@ fn where_it_cannot_listen_it_says_why() {
         ("203.0.113.5:9092", 1, "no such address"),
         ("0.0.0.0:9092", 2, "advertised.listeners"),
         ("INTERNAL://127.0.0.1:0", 2, "listener.security.protocol.map"),
-        ("SSL://127.0.0.1:0", 2, "only PLAINTEXT"),
+        ("SSL://127.0.0.1:0", 2, "ssl.keystore.location"),
     ] {
         let args = ["--data-dir", data.to_str().unwrap(), "--listeners", listeners];
         let mut child = weir(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
