@@ -189,8 +189,10 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
 #[test]
 fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
     let dir = temporary();
+    // The cut comes first. Behind links that can be cut nobody sees that the active controller's process has ended: if
+    // that one is wiped, it is back only after its session, and what follows falls behind the measured time.
     let line = "--brokers 3 --rate 1000 --partitions 6 --duration 9s --warmup 500ms --enable-idempotence --acks all \
-                --fault kill-controller@1s+500ms --fault wipe@3s+500ms --fault partition@6s+500ms \
+                --fault partition@1s+500ms --fault kill-controller@2500ms+500ms --fault wipe@5s+500ms \
                 --fault power-cut@7500ms+300ms --quiet";
     let output = loadgen(&words(line), &dir);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -202,7 +204,7 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
     assert_eq!(verified["complete"], true, "{text}");
     assert_eq!(json["faults"].as_array().unwrap().len(), 4, "{text}");
     // Who is cut off acknowledges nothing that the others have not.
-    assert!(json["faults"][2]["outage_s"].is_array(), "{text}");
+    assert!(json["faults"][0]["outage_s"].is_array(), "{text}");
     assert!(json["faults"].as_array().unwrap().iter().all(|one| one["error"].is_null()), "{text}");
     assert_eq!(json["throughput"]["acknowledged_records"], 9000, "{text}");
 }
