@@ -391,11 +391,14 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     assert!(!before.contains("http"), "the page needs nothing from elsewhere");
     let omb = std::fs::read_to_string(path.join("omb.json")).unwrap();
     let omb: serde_json::Value = serde_json::from_str(&omb).unwrap();
-    assert!(omb["aggregatedEndToEndLatency99pct"].as_f64().unwrap() > 0.0);
+    let result = result(&dir);
+    assert!(omb["aggregatedEndToEndLatency50pct"].as_f64().unwrap() > 0.0, "{text}");
+    // It is told from a thousand records on, and about so many were read by the time of the signal.
+    let end_to_end = &result["latency"]["end_to_end"];
+    assert_eq!(omb["aggregatedEndToEndLatency99pct"], end_to_end["p99_ms"], "{text}");
     // The schema names every field of the result, and nothing is left out of it.
     let schema = Command::new(env!("CARGO_BIN_EXE_loadgen")).arg("schema").output().unwrap();
     let schema: serde_json::Value = serde_json::from_slice(&schema.stdout).unwrap();
-    let result = result(&dir);
     for name in result.as_object().unwrap().keys() {
         assert!(schema["properties"][name].is_object(), "{name}");
     }
