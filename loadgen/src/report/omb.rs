@@ -28,7 +28,7 @@ pub(crate) fn of(result: &RunResult) -> Value {
     put("consumersPerTopic", json!(result.option("consumers").parse::<u32>().unwrap_or(1)));
     put("publishRate", json!(series(&|s| Some(s.acked_per_s))));
     put("consumeRate", json!(series(&|s| Some(s.consumed_per_s))));
-    put("publishErrorRate", json!(series(&|_| Some(0.0))));
+    put("publishErrorRate", json!(series(&|s| Some(failed_per_s(&result.series, s)))));
     put("backlog", json!(series(&|s| Some(s.lag_records.iter().sum::<i64>() as f64))));
     put("publishLatency50pct", json!(series(&|s| s.produce_p50_ms)));
     put("publishLatency99pct", json!(series(&|s| s.produce_p99_ms)));
@@ -53,6 +53,13 @@ pub(crate) fn of(result: &RunResult) -> Value {
     Value::Object(out)
 }
 
+/// Records that failed since the sample before this one.
+fn failed_per_s(series: &[Sample], sample: &Sample) -> f64 {
+    let earlier = &series[..series.partition_point(|other| other.at_s < sample.at_s)];
+    let (since_s, failed) = earlier.last().map_or((0.0, 0), |last| (last.at_s, last.failed));
+    sample.failed.saturating_sub(failed) as f64 / (sample.at_s - since_s)
+}
+
 /// Null where fewer than ten records carry a value.
 fn aggregated(latency: &LatencyFound) -> Vec<(&'static str, Option<f64>)> {
     let [p50, _, p95, p99, p99_9, p99_99] = latency.percentiles();
@@ -64,4 +71,16 @@ fn aggregated(latency: &LatencyFound) -> Vec<(&'static str, Option<f64>)> {
         ("9999pct", p99_99),
         ("Max", (latency.count > 0).then_some(latency.max_ms)),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_that_failed_are_told_by_the_second() {
+        let series = [(1.0, 3), (2.0, 3), (2.5, 13)];
+        let series = series.map(|(at_s, failed)| Sample { at_s, failed, ..Sample::default() });
+        assert_eq!(series.each_ref().map(|one| failed_per_s(&series, one)), [3.0, 0.0, 20.0]);
+    }
 }
