@@ -1,6 +1,8 @@
 //! The twin of the ring: operations on the simulated disk, each done after a drawn latency.
 
-use super::disk::{BLOCK_BYTES, Disk, DiskState, Entry, Node, RECENT_WRITES, Verb, blocks_of};
+use super::disk::{
+    BLOCK_BYTES, Disk, DiskState, Entry, Node, RECENT_WRITES, Verb, blocks_of, rename_all,
+};
 use super::network::{Done, MachineId, Network};
 use super::shared::{MachineClock, Place};
 use crate::generator::Random;
@@ -550,14 +552,12 @@ impl SimulatedBackend {
             if let Some(fault) = state.fault(Verb::Rename, to) {
                 return Err(fault);
             }
-            let entry = state.names.remove(from).ok_or_else(not_found)?;
-            state.names.insert(to.to_owned(), entry);
-            let below: Vec<PathBuf> =
-                state.names.keys().filter(|path| path.starts_with(from)).cloned().collect();
-            for path in below {
-                let entry = state.names.remove(&path).expect("listed just now");
-                let moved = to.join(path.strip_prefix(from).expect("below it"));
-                state.names.insert(moved, entry);
+            let entry = *state.names.get(from).ok_or_else(not_found)?;
+            rename_all(&mut state.names, from, to);
+            if entry == Entry::Directory && from.parent() == to.parent() {
+                state.durable_names.retain(|path, _| !path.starts_with(to));
+                rename_all(&mut state.durable_names, from, to);
+                state.renamed.push((from.to_owned(), to.to_owned()));
             }
             state.record("rename", &[], to.as_os_str().as_encoded_bytes());
         }
@@ -636,6 +636,7 @@ impl SimulatedBackend {
             node.sync(&completed, len);
         }
         state.durable_names.clone_from(&state.names);
+        state.renamed.clear();
         state.record("sync everything", &[], &[]);
         Some(Ok(()))
     }
@@ -652,6 +653,7 @@ impl SimulatedBackend {
         if let Some(fault) = state.fault(Verb::SyncDir, path) {
             return Some(Err(fault));
         }
+        state.renamed.retain(|(old, _)| old.parent() != Some(path));
         let DiskState { names, durable_names, .. } = &mut *state;
         // A directory that went takes along what is in it: the next one of its name is another one.
         let is_gone = |p: &&PathBuf| p.parent() == Some(path) && !names.contains_key(*p);

@@ -83,6 +83,9 @@ pub(super) struct DiskState {
     pub(super) names: BTreeMap<PathBuf, Entry>,
     /// What is certain to survive a power cut.
     pub(super) durable_names: BTreeMap<PathBuf, Entry>,
+    /// Directories that got another name beside their old one, in order. `durable_names` has the new ones, and a power
+    /// cut may take them back: each with all that is in it, for it is one entry that changes.
+    pub(super) renamed: Vec<(PathBuf, PathBuf)>,
     pub(super) open: Vec<(usize, PathBuf)>,
     pub(super) next_write: u64,
     /// Writes under way: node and number.
@@ -279,6 +282,15 @@ impl Node {
     }
 }
 
+/// Gives a path another name, and all below it.
+pub(super) fn rename_all(names: &mut BTreeMap<PathBuf, Entry>, from: &Path, to: &Path) {
+    let moved: Vec<_> = names.extract_if(.., |path, _| path.starts_with(from)).collect();
+    for (path, entry) in moved {
+        let below = path.strip_prefix(from).expect("below it");
+        names.insert(to.components().chain(below.components()).collect(), entry);
+    }
+}
+
 impl Disk {
     /// Cuts the power: what was not synced is lost, kept or torn as the seed decides.
     pub fn power_cut(&self, seed: u64) {
@@ -301,6 +313,11 @@ impl Disk {
             let mut ancestors = path.ancestors().skip(1).filter(|a| a.parent().is_some());
             ancestors.all(|a| survivors.get(a) == Some(&Entry::Directory))
         });
+        for (old, new) in std::mem::take(&mut state.renamed).into_iter().rev() {
+            if random.one_in(2) && !state.durable_names.contains_key(&old) {
+                rename_all(&mut state.durable_names, &new, &old);
+            }
+        }
         state.names = state.durable_names.clone();
         for node in &mut state.nodes {
             node.power_cut(&mut random);
