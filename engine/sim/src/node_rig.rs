@@ -33,6 +33,8 @@ pub use oracle::Outcome;
 use oracle::{Batch, Expected, Fate, KnownTopic, Oracle, batch, read_all};
 
 const LIVES: u64 = 7;
+/// Tasks that append.
+const USERS: u64 = 3;
 const DIRS: [&str; 2] = ["/a", "/b"];
 const EIO: i32 = 5;
 const EACCES: i32 = 13;
@@ -452,7 +454,7 @@ impl Life {
                     for index in 0..topic.partitions_max {
                         let partition = PartitionIndex(index);
                         let id = TopicPartition { topic_id: *id, partition };
-                        let home = oracle.partitions.get(&id).and_then(|e| e.home.clone());
+                        let home = oracle.partitions.get(&id).and_then(Expected::sure_home);
                         if is_due && index < topic.partitions || is_served(id) {
                             alive.push((id, home));
                         }
@@ -505,6 +507,8 @@ impl Life {
             let mut oracle = self.machine.oracle.borrow_mut();
             let expected = oracle.partitions.entry(id).or_default();
             expected.home = Some(log.home().path().to_owned());
+            // What a start has served is there for good.
+            expected.moves = false;
             (expected.durable.max(expected.written), log.latest_epoch())
         };
         assert!(epoch.is_none_or(|epoch| epoch.0 < i32::MAX));
@@ -589,12 +593,15 @@ impl Life {
             }
         };
         runtime::spawn(changer);
-        for number in 0..3 {
+        for number in 0..=USERS {
             let (life, node) = (Rc::clone(&life), Rc::clone(&node));
             let (running, done) = (Rc::clone(&running), Rc::clone(&done));
             running.set(running.get() + 1);
             runtime::spawn(async move {
-                life.use_logs(&node, number).await;
+                match number {
+                    USERS => life.move_logs(&node).await,
+                    _ => life.use_logs(&node, number).await,
+                }
                 running.set(running.get() - 1);
                 done.notify();
             });
@@ -848,7 +855,7 @@ impl Life {
                 let own: Vec<_> = logs
                     .iter()
                     .filter(|(id, _)| {
-                        (id.partition.0 as u64 + u64::from(id.topic_id.0[7])) % 3 == number
+                        (id.partition.0 as u64 + u64::from(id.topic_id.0[7])) % USERS == number
                     })
                     .collect();
                 let at = random.below(own.len().max(1) as u64) as usize;
@@ -895,6 +902,32 @@ impl Life {
             if random.one_in(6) {
                 self.delete_records(id, &log, &mut random).await;
             }
+        }
+    }
+
+    /// Moves logs to the other directory while they are used; some moves are given up.
+    async fn move_logs(&self, node: &Rc<Node>) {
+        let mut random = self.random(13);
+        for _ in 0..random.below(4) * u64::from(self.dirs().len() > 1) {
+            timer::sleep(Duration::from_micros(random.below(20_000))).await;
+            let at = random.below(node.logs.borrow().len().max(1) as u64) as usize;
+            let Some(log) = node.logs.borrow().values().nth(at).cloned() else { continue };
+            let (id, manager) = (log.id(), &node.managers[owner(log.id(), self.shards)]);
+            let patience = Cell::new(random.below(30) as i64);
+            let is_wanted = || patience.replace(patience.get() - 1) > 0;
+            let rest = Duration::from_micros(random.below(3_000));
+            let pace = async |_, _| timer::sleep(rest).await;
+            self.with(id, |expected| expected.moves = true);
+            let moved = manager.move_log(&log, 1 - manager.number_of(&log), &is_wanted, pace).await;
+            println!("    move of {id}: {moved:?}");
+            self.with(id, |expected| {
+                let may_fail = self.is_troubled || expected.rotten || log.is_offline();
+                let is_fine = moved.as_ref().err().is_none_or(StorageError::is_full);
+                assert!(is_fine || may_fail, "a move without trouble: {moved:?}");
+                expected.home = Some(log.home().path().to_owned());
+                expected.moves = log.is_offline();
+            });
+            self.machine.outcome.borrow_mut().moved += u64::from(moved.unwrap_or(false));
         }
     }
 

@@ -20,6 +20,6 @@ pub use journal::replay::{PartitionNotes, Replay, replay, replay_known};
 pub use log::compact::{AbortedSpan, CompactionDone, CompactionPlan, Dirt};
 pub use log::left_tails::LeftTails;
 pub use log::log::{Flushed, Log, Read, TimestampOffset};
+pub use log::moving::Copied;
 pub use log::open::Recovered;
-
 pub use log::tail_cache::TailCache;

@@ -7,6 +7,7 @@ use model::{
 };
 use runtime::simulated::{Disk, Fault, Simulation, Verb};
 use runtime::{Io, Runtime, fs};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -193,7 +194,7 @@ async fn append(log: &Log, value: &[u8]) {
     let bytes = builder.finish(Compression::None).to_vec();
     let view = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
     log.append(view, log.log_end(), LeaderEpoch(1)).unwrap();
-    log.flush(true).await.unwrap();
+    while log.flush(true).await.unwrap().durable < log.log_end() {}
 }
 
 /// A cluster's controllers move a partition away, and back: the journals still know the log that went.
@@ -237,5 +238,139 @@ fn a_partition_that_comes_back_begins_anew() {
         log.read_disk(Offset(0), 1 << 20, Offset(2), &mut read).await.unwrap();
         let bytes = read.iter().flat_map(|piece| piece.to_vec()).collect::<Vec<u8>>();
         assert!(!bytes.windows(8).any(|at| at == b"of log 1"), "records of the log that went");
+    });
+}
+
+/// A node with these of two directories, and the log of its one partition unless that is refused.
+async fn start_with(dirs: &[&str]) -> (Begun, Option<Rc<Log>>) {
+    let paths: Vec<PathBuf> = dirs.iter().map(PathBuf::from).collect();
+    let mut begun = begin(find(&paths, BrokerId(1)).await.unwrap());
+    let settings = LogSettings { segment_bytes: 8_000, ..LogSettings::default() };
+    let opened = begun.manager.open(vec![(id_of_t(), settings)], &begun.recovery).await;
+    let on_shard = async |_, step| begun.manager.step(&step, &[]).await;
+    begin_journals(&mut begun.dirs, 1, on_shard, |_, error| panic!("{error}")).await;
+    (begun, opened.into_iter().next().map(|opened| opened.log))
+}
+
+const BOTH: [&str; 2] = ["/a", "/b"];
+
+/// The partition is in /a, with the records 0 to 5.
+fn with_six_records() -> Disk {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        store_t(&mut find(&BOTH.map(PathBuf::from), BrokerId(1)).await.unwrap().catalog).await;
+        make("/a", id_of_t(), false).await;
+        let (_node, log) = start_with(&BOTH).await;
+        for mark in 0..6 {
+            append(log.as_ref().unwrap(), &[mark; 3_000]).await;
+        }
+    });
+    disk.kill();
+    disk
+}
+
+/// What each record of a log is filled with.
+async fn marks_of(log: &Log) -> Vec<u8> {
+    let mut marks = Vec::new();
+    for offset in (log.log_start().0..log.log_end().0).map(Offset) {
+        let mut read = Vec::new();
+        log.read_disk(offset, 1 << 20, offset.plus(1), &mut read).await.unwrap();
+        marks.push(read.iter().flat_map(|piece| piece.to_vec()).nth(1_000).unwrap());
+    }
+    marks
+}
+
+fn remains_of_moves() -> Vec<String> {
+    let names = BOTH.iter().flat_map(|dir| fs::list(&Path::new(dir).join("partitions")).unwrap());
+    names.filter(|name| name.contains('.')).collect()
+}
+
+/// Moves the log while it is written to, and stops the machine at a step. True if that was behind the end.
+fn a_move_is_stopped(step: u64, seed: u64) -> bool {
+    let disk = with_six_records();
+    let (start, end, noted) = (Cell::new(0), Cell::new(6), Cell::new(0));
+    let twin = Simulation::new(disk.clone(), seed).stopping_at(step);
+    let ended = Runtime::new(Io::Simulated(twin)).unwrap().block_on(async {
+        let (node, log) = start_with(&BOTH).await;
+        let log = log.unwrap();
+        log.delete_below(Offset(3)).await.unwrap();
+        start.set(3);
+        let is_there = || node.manager.number_of(&log) == 1;
+        let writes = async {
+            while !is_there() {
+                append(&log, &[end.get(); 3_000]).await;
+                end.set(end.get() + 1);
+            }
+        };
+        let notes = async {
+            while !is_there() {
+                log.store_beside("note", &[noted.get() + 1]).await.unwrap();
+                noted.set(noted.get() + 1);
+            }
+        };
+        let moves =
+            async { node.manager.move_log(&log, 1, &|| true, async |_, _| ()).await.unwrap() };
+        runtime::both(moves, runtime::both(writes, notes)).await;
+    });
+    if seed.is_multiple_of(2) {
+        disk.power_cut(step + seed)
+    } else {
+        disk.kill()
+    }
+    // What one directory alone makes of it must not cost what both know.
+    for dirs in [&BOTH[..1], &BOTH[1..], &BOTH].into_iter().skip(seed as usize / 2) {
+        on_twin(&disk, async {
+            let (_node, log) = start_with(dirs).await;
+            assert!(log.is_some() || dirs != BOTH, "step {step}, seed {seed}");
+            let Some(log) = log else { return };
+            let (first, last) = (log.log_start().0 as u8, log.log_end().0 as u8);
+            assert!((start.get()..=3).contains(&first) && last >= end.get(), "step {step}");
+            assert_eq!(marks_of(&log).await, (first..last).collect::<Vec<_>>());
+            let note = log.load_beside("note").await.unwrap().map_or(0, |note| note[0]);
+            assert!(note >= noted.get(), "step {step}, seed {seed}");
+            assert!(dirs != BOTH || remains_of_moves().is_empty(), "{:?}", remains_of_moves());
+            append(&log, &[last; 3_000]).await;
+            end.set(last + 1);
+        });
+        disk.power_cut(step);
+    }
+    ended.is_ok()
+}
+
+#[test]
+fn a_move_that_is_stopped_at_any_step_loses_nothing() {
+    for seed in [0, 1, 4] {
+        let steps = (1..).find(|step| a_move_is_stopped(*step, seed)).unwrap();
+        assert!(steps > 100, "{steps}");
+    }
+}
+
+#[test]
+fn what_is_cut_or_deleted_during_a_move_and_after_it_stays_away() {
+    let disk = with_six_records();
+    on_twin(&disk, async {
+        let (node, log) = start_with(&BOTH).await;
+        let (log, told) = (log.unwrap(), RefCell::new(Vec::new()));
+        let meanwhile = async |_, copied: storage::Copied| {
+            told.borrow_mut().push(copied.below.0);
+            if told.borrow().len() == 3 {
+                log.truncate(Offset(3)).await.unwrap();
+                for mark in [13, 14, 15] {
+                    append(&log, &[mark; 3_000]).await;
+                }
+                log.delete_below(Offset(2)).await.unwrap();
+            }
+        };
+        assert!(node.manager.move_log(&log, 1, &|| true, meanwhile).await.unwrap());
+        assert_eq!(*told.borrow(), [0, 2, 4]);
+        log.truncate(Offset(5)).await.unwrap();
+        assert!(!node.manager.move_log(&log, 0, &|| false, async |_, _| ()).await.unwrap());
+        assert!(remains_of_moves().is_empty());
+    });
+    disk.power_cut(1);
+    on_twin(&disk, async {
+        let (node, log) = start_with(&BOTH).await;
+        let log = log.unwrap();
+        assert_eq!((node.manager.number_of(&log), marks_of(&log).await), (1, vec![2, 13, 14]));
     });
 }

@@ -55,8 +55,7 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
     }
     let me = shard.node.id();
     let is_at = |hosted: &Rc<crate::partitions::hosted_partition::HostedPartition>| {
-        let number = shard.homes().iter().position(|home| Rc::ptr_eq(home, hosted.log.home()))?;
-        let directory = shard.node.dirs[number].id;
+        let directory = hosted.log.home().id();
         let placed = image.by_id.get(&hosted.id.topic_id)?.placed(hosted.id.partition.0)?;
         let is_told = placed.directory_on(me) == Some(directory);
         (!is_told && placed.leader != NOBODY).then_some((hosted.id, directory))

@@ -63,8 +63,7 @@ fn known(shard: &Shard) -> Vec<(TopicPartition, (usize, Offset))> {
     committed
         .retain(|id, _| image.by_id.get(&id.topic_id).is_some_and(|topic| shard.has(topic, *id)));
     for hosted in shard.all_hosted() {
-        let number = shard.homes().iter().position(|home| Rc::ptr_eq(home, hosted.log.home()));
-        let number = number.expect("a log is in one of its shard's directories");
+        let number = shard.logs.number_of(&hosted.log);
         committed.insert(hosted.id, (number, hosted.leader.borrow().high_watermark()));
     }
     committed.iter().map(|(id, known)| (*id, *known)).collect()

@@ -734,8 +734,8 @@ impl HostedPartition {
 
     async fn delete_below(&self, start: Offset) -> Result<(), storage::StorageError> {
         if self.producers.is_stale_at(start) {
-            let reserve = self.log.home().reserve();
-            with_reserve(reserve, async || self.save_producers_now().await).await?;
+            with_reserve(self.log.home().reserve(), async || self.save_producers_now().await)
+                .await?;
         }
         self.log.delete_below(start).await
     }

@@ -290,14 +290,10 @@ impl Shard {
 
     /// What each partition of this shard takes on the disk: directory, partition, bytes.
     pub(crate) fn sizes(&self) -> Vec<(usize, TopicPartition, u64)> {
-        let number = |hosted: &HostedPartition| {
-            self.homes().iter().position(|home| Rc::ptr_eq(home, hosted.log.home()))
-        };
-        let hosted = self.hosted.borrow();
         let size = |hosted: &Rc<HostedPartition>| {
-            Some((number(hosted)?, hosted.id, hosted.log.size_bytes()))
+            (self.logs.number_of(&hosted.log), hosted.id, hosted.log.size_bytes())
         };
-        hosted.values().filter_map(size).collect()
+        self.hosted.borrow().values().map(size).collect()
     }
 
     /// What follows from a partition of this shard, if it is of that kind.

@@ -34,6 +34,8 @@ pub struct Outcome {
     pub spoilt: u64,
     /// Of those, told: a refusal, or a read that failed.
     pub told: u64,
+    /// Logs that went to another directory.
+    pub moved: u64,
 }
 
 impl Outcome {
@@ -51,6 +53,7 @@ impl Outcome {
         self.full += other.full;
         self.spoilt += other.spoilt;
         self.told += other.told;
+        self.moved += other.moved;
     }
 }
 
@@ -74,6 +77,8 @@ pub(super) struct Expected {
     pub(super) deleting: i64,
     /// The directory it was last seen in.
     pub(super) home: Option<PathBuf>,
+    /// It was on its way to another one, and may be in either.
+    pub(super) moves: bool,
     /// A journal said that bytes of it are lost: it stays refused.
     pub(super) lost: bool,
     /// Bytes of it are spoilt and stay so.
@@ -81,6 +86,10 @@ pub(super) struct Expected {
 }
 
 impl Expected {
+    pub(super) fn sure_home(&self) -> Option<PathBuf> {
+        self.home.clone().filter(|_| !self.moves)
+    }
+
     /// Of a write that was refused a part may have come to the disk: where nothing was promised since, it may be there,
     /// as after any error.
     pub(super) fn take_back_dropped(&mut self, found: &[Batch], promised: i64) {

@@ -9,6 +9,7 @@ use crate::directory::catalog::{Catalog, LoadedCatalog};
 use crate::directory::data_dir::DataDir;
 use crate::directory::high_watermarks::HighWatermarks;
 use crate::directory::log_dir::remove_partition;
+use crate::directory::moves;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::topic_changes::CatalogStore;
 use crate::journal::replay::{Replay, replay_known};
@@ -93,9 +94,7 @@ impl Found {
     /// Whether all directories that may hold partitions are there.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        let ids: BTreeSet<_> =
-            self.dirs.iter().map(|found| found.dir.superblock().directory_id).collect();
-        self.failed.is_empty() && self.catalog.directories.iter().all(|id| ids.contains(id))
+        self.failed.is_empty() && are_all(&self.catalog, &self.dirs)
     }
 }
 
@@ -127,6 +126,7 @@ pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, Storage
     }
     let LoadedCatalog { mut catalog, damaged, renamed, mut is_behind } =
         load_catalog(&mut dirs, &mut listed, &mut failed).await?;
+    settle_moves(&catalog, &mut dirs, &mut listed, &mut failed).await?;
     let mut warnings = Vec::new();
     for path in damaged {
         warnings.push(format!(
@@ -211,6 +211,38 @@ async fn load_catalog(
     Ok(loaded)
 }
 
+/// Puts in order what moves between directories have left; one in which that fails is not used.
+async fn settle_moves(
+    catalog: &Catalog,
+    dirs: &mut Vec<FoundDir>,
+    listed: &mut Vec<Vec<TopicPartition>>,
+    failed: &mut Vec<(PathBuf, StorageError)>,
+) -> Result<(), StorageError> {
+    let mut tries = 1;
+    while catalog.directories.len() > 1 || dirs.len() > 1 {
+        let are_all = are_all(catalog, dirs) && failed.is_empty();
+        let paths: Vec<&Path> = dirs.iter().map(|found| found.dir.path()).collect();
+        let Err((number, error)) = moves::settle(&paths, listed, are_all).await else { break };
+        if error.is_passing() && tries < TRIES {
+            tries += 1;
+            timer::sleep(BETWEEN_TRIES).await;
+        } else if dirs.len() == 1 {
+            return Err(error);
+        } else {
+            failed.push((dirs.remove(number).dir.path().to_owned(), error));
+            listed.remove(number);
+        }
+    }
+    Ok(())
+}
+
+/// Whether no directory is missing that may hold partitions.
+fn are_all(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
+    let is_there =
+        |id: &TopicId| dirs.iter().any(|found| found.dir.superblock().directory_id == *id);
+    catalog.directories.iter().all(is_there)
+}
+
 /// Removes what is left of a deleted topic's partition; says what came of it.
 async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
     match remove_partition(data_dir, id).await {
@@ -263,10 +295,7 @@ impl Found {
         listed: &[Vec<TopicPartition>],
     ) -> bool {
         // While a directory is missing, its catalog may know what nobody else does.
-        let ids: BTreeSet<_> =
-            self.dirs.iter().map(|found| found.dir.superblock().directory_id).collect();
-        let is_complete =
-            self.failed.is_empty() && catalog.directories.iter().all(|id| ids.contains(id));
+        let is_complete = self.failed.is_empty() && are_all(catalog, &self.dirs);
         let mut topics: BTreeMap<_, _> =
             catalog.topics.iter_mut().map(|topic| (topic.id, topic)).collect();
         let mut grew = false;

@@ -302,12 +302,16 @@ pub(crate) async fn remove_partition(
     data_dir: &Path,
     partition: TopicPartition,
 ) -> Result<(), StorageError> {
-    let from = data_dir.join("partitions").join(partition.to_string());
+    remove_named(data_dir, &partition.to_string())
+}
+
+/// The same, of any directory among those of partitions.
+pub(crate) fn remove_named(data_dir: &Path, name: &str) -> Result<(), StorageError> {
+    let from = data_dir.join("partitions").join(name);
     let deleted = deleted_path(data_dir);
     let is_gone = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
     // On a full disk there may be no place for a name: then it goes here and now.
-    let moved = fs::create_dir_all(&deleted)
-        .and_then(|()| fs::rename(&from, &deleted.join(partition.to_string())));
+    let moved = fs::create_dir_all(&deleted).and_then(|()| fs::rename(&from, &deleted.join(name)));
     match moved {
         Err(error) if !is_gone(&error) => match fs::remove_dir_all(&from) {
             Err(error) if !is_gone(&error) => Err(StorageError::of(&from, "unlink", &error)),

@@ -4,6 +4,7 @@
 //! that was known of it, and nothing is ever made in its place. What failed only for want of space or files is tried
 //! again. Partitions are made in two steps, so that a topic is never known before its directories last.
 
+use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
 use crate::directory::data_dirs::{Place, Recovery};
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
@@ -14,6 +15,7 @@ use crate::journal::known::{JOURNAL_FILES, KnownJournal, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay};
 use crate::log::left_tails::LeftTails;
 use crate::log::log::Log;
+use crate::log::moving::{Copied, Move};
 use crate::log::open::Recovered;
 use crate::log::tail_cache::TailCache;
 use model::{LogSettings, TopicId, TopicPartition};
@@ -500,11 +502,57 @@ impl LogManager {
     pub async fn remove(&self, log: &Rc<Log>) -> Result<(), StorageError> {
         log.forget();
         log.until_unused().await;
-        let home = log.home();
-        if let Some(number) = self.homes.iter().position(|other| Rc::ptr_eq(other, home)) {
-            self.leave(number);
+        self.leave(self.number_of(log));
+        remove_partition(log.home().path(), log.id()).await
+    }
+
+    /// Which directory one of its logs is in.
+    ///
+    /// # Panics
+    /// If it is another shard's.
+    #[must_use]
+    pub fn number_of(&self, log: &Log) -> usize {
+        let number = self.homes.iter().position(|home| Rc::ptr_eq(home, &log.home()));
+        number.expect("a log is in one of its shard's directories")
+    }
+
+    /// Moves a log to the directory of this number, while it is used; one move of a log at a time. `pace` is told of each
+    /// piece, by its bytes, and may hold up the next. False: it is not wanted any more, or the log is deleted.
+    ///
+    /// # Errors
+    /// The disks'. The log is where it was, or offline until the next start.
+    pub async fn move_log(
+        &self,
+        log: &Rc<Log>,
+        to: usize,
+        is_wanted: &dyn Fn() -> bool,
+        pace: impl AsyncFn(usize, Copied),
+    ) -> Result<bool, StorageError> {
+        let from = self.number_of(log);
+        if from == to {
+            return Ok(true);
         }
-        remove_partition(home.path(), log.id()).await
+        // A directory with partitions and no catalog is refused.
+        let path = self.homes[to].path();
+        if !Catalog::load_all(&[path])
+            .await?
+            .catalog
+            .topics
+            .iter()
+            .any(|one| one.id == log.id().topic_id)
+        {
+            return Err(StorageError::Unusable(format!(
+                "{}: there was no space for the catalog; make some, and restart the broker",
+                path.display()
+            )));
+        }
+        let moved = Move::run(log, &self.homes[to], is_wanted, &pace).await;
+        if self.number_of(log) == to {
+            self.leave(from);
+            self.homed.borrow_mut()[to] += 1;
+        }
+        self.sweep();
+        moved
     }
 
     /// Removes what is left of partitions that are deleted and were refused.
@@ -652,7 +700,7 @@ impl LogDir {
 
 /// Writes down where logs begin whose files do not say it.
 async fn store_starts(home: &Rc<LogDir>, logs: &[Rc<Log>]) -> Result<(), StorageError> {
-    for log in logs.iter().filter(|log| Rc::ptr_eq(log.home(), home) && !log.files_say_start()) {
+    for log in logs.iter().filter(|log| Rc::ptr_eq(&log.home(), home) && !log.files_say_start()) {
         with_reserve(home.reserve(), async || log.store_start(log.log_start()).await).await?;
     }
     Ok(())

@@ -8,6 +8,7 @@ pub mod data_dirs;
 pub mod high_watermarks;
 pub mod log_dir;
 pub mod log_manager;
+pub(crate) mod moves;
 pub mod notes;
 pub(crate) mod open_file;
 pub mod reserve;

@@ -21,6 +21,16 @@ pub(crate) struct TenantMarks {
     pub(crate) wrote_unsynced: Cell<bool>,
 }
 
+impl TenantMarks {
+    /// Others share with it from now on.
+    pub(crate) fn clear(&self) {
+        self.journaled_in.set(0);
+        for mark in [&self.noted, &self.is_kept_open, &self.wrote_unsynced] {
+            mark.set(false);
+        }
+    }
+}
+
 /// One that shares.
 pub(crate) trait Tenant {
     fn partition(&self) -> TopicPartition;

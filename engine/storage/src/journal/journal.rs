@@ -215,6 +215,13 @@ impl Journal {
         state.knows_less();
     }
 
+    /// A log whose segments have all that it handed over leaves for another directory: what fails there is not ours.
+    pub(crate) fn let_go(&self, log: &impl Tenant) {
+        self.forget(log.partition());
+        let leaves = log.weak_tenant();
+        self.state.borrow_mut().users.retain(|user| !user.ptr_eq(&leaves));
+    }
+
     /// Frames written so far.
     #[must_use]
     pub fn frames(&self) -> u64 {

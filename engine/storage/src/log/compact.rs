@@ -625,7 +625,7 @@ impl Log {
         let mut segment = LogSegment::new(scan.source.base);
         segment.compacted = scan.source.compacted;
         StorageError::Corrupt {
-            path: segment.log_path(&self.dir),
+            path: segment.log_path(&self.dir()),
             position: u64::from(scan.position),
             what: "not the batch that belongs here",
         }
@@ -687,8 +687,8 @@ impl Log {
     fn begin_output(&self, source: &Source) -> Result<Output, StorageError> {
         let mut segment = LogSegment::new(source.base);
         segment.compacted = source.compacted;
-        let path = segment.log_path(&self.dir).with_added_extension(UNFINISHED);
-        let file = open_file(&path, self.home.direct, true)?;
+        let path = segment.log_path(&self.dir()).with_added_extension(UNFINISHED);
+        let file = open_file(&path, self.home().direct, true)?;
         file.set_len(0).map_err(|error| StorageError::of(&path, "truncate", &error))?;
         assert!(self.compacting.get(), "one compaction at a time");
         Ok(Output {
@@ -722,11 +722,11 @@ impl Log {
         let compacted = Compacted { end: last.end, generation: generations.max().unwrap_or(0) + 1 };
         let mut segment = LogSegment::new(out.base);
         segment.compacted = Some(compacted);
-        let path = segment.log_path(&self.dir);
+        let path = segment.log_path(&self.dir());
         let stored = self.store_output(&mut out, &segment, forget).await;
         if let Err(stop) = stored {
             let _ = fs::remove_file(&out.path);
-            let _ = fs::remove_file(&segment.index_path(&self.dir));
+            let _ = fs::remove_file(&segment.index_path(&self.dir()));
             return Err(stop);
         }
         let bytes = out.end();
@@ -747,11 +747,11 @@ impl Log {
             return Err(Stop::GivenUp);
         };
         for segment in replaced {
-            for path in [segment.index_path(&self.dir), segment.log_path(&self.dir)] {
+            for path in [segment.index_path(&self.dir()), segment.log_path(&self.dir())] {
                 // What stays is removed at the next start.
                 let _ = fs::remove_large_file(&path).await;
             }
-            segment.retire_slabs(&self.home.cache);
+            segment.retire_slabs(&self.home().cache);
         }
         Ok(())
     }
@@ -770,7 +770,7 @@ impl Log {
         };
         out.file.set_len(out.written).map_err(failed("truncate"))?;
         out.file.sync(false).await.map_err(failed("fsync"))?;
-        let index_path = segment.index_path(&self.dir);
+        let index_path = segment.index_path(&self.dir());
         let stored = fs::replace(&index_path, &out.index.encode(out.written)).await;
         stored.map_err(|error| StorageError::of(&index_path, "replace", &error))?;
         if !out.markers.is_empty() {
@@ -780,21 +780,21 @@ impl Log {
         }
         // The journal must know, durably, that what is replaced is closed: a start must not look
         // for it, nor put journaled bytes there.
-        if let Some(journal) = &self.home.journal {
+        if let Some(journal) = &self.home().journal {
             match journal.append(self.synced_entry(), &mut Vec::new()).await {
                 Journaled::Durable => {}
                 Journaled::NoRoom => return Err(Stop::GivenUp),
                 Journaled::Failed(error) => return Err(error.into()),
             }
         }
-        let path = segment.log_path(&self.dir);
+        let path = segment.log_path(&self.dir());
         fs::rename(&out.path, &path).map_err(failed("rename"))?;
-        if let Err(error) = fs::sync_dir(&self.dir).await {
-            let failure = StorageError::of(&self.dir, "sync", &error);
+        if let Err(error) = fs::sync_dir(&self.dir()).await {
+            let failure = StorageError::of(&self.dir(), "sync", &error);
             if !self.is_deleted() {
                 // Which of them counts after a stop is not known any more.
                 self.state.borrow_mut().offline = true;
-                self.home.health.set_offline(&failure);
+                self.home().health.set_offline(&failure);
             }
             return Err(failure.into());
         }

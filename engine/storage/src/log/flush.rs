@@ -26,6 +26,27 @@ const ALLOCATE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// After a full disk refused journaled bytes their segment, or written ones a sync, tried again this much later.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
+/// A file beside the segments is read or replaced: the log stays in its directory meanwhile.
+struct Beside<'a>(&'a Log);
+
+impl<'a> Beside<'a> {
+    async fn begin(log: &'a Log) -> Self {
+        log.idle.until(|| (!log.is_leaving.get()).then_some(())).await;
+        log.beside.set(log.beside.get() + 1);
+        Self(log)
+    }
+}
+
+impl Drop for Beside<'_> {
+    fn drop(&mut self) {
+        assert!(self.0.beside.get() > 0, "what ends was begun");
+        self.0.beside.set(self.0.beside.get() - 1);
+        if self.0.is_leaving.get() {
+            self.0.idle.notify();
+        }
+    }
+}
+
 impl Log {
     /// Makes everything appended so far survive the end of the process, or with `durable` a power
     /// cut. May stop at the end of a segment: go on while `is_dirty`.
@@ -95,7 +116,7 @@ impl Log {
         }
         drop(state);
         if let Some(error) = failed {
-            self.home.health.set_offline(error);
+            self.home().health.set_offline(error);
         }
         self.idle.notify();
         result
@@ -111,7 +132,7 @@ impl Log {
             return Err(StorageError::Offline);
         }
         // Appends go on during the awaits below: the group is what is here now, end and offset.
-        let journal = if durable { self.home.journal.clone() } else { None };
+        let journal = if durable { self.home().journal.clone() } else { None };
         if let Some(journal) = journal
             && let Some((entry, to, behind, bytes)) = self.journal_step()
             && self.flush_to_journal(&journal, entry, to, behind, bytes).await?
@@ -126,7 +147,17 @@ impl Log {
     /// # Errors
     /// The disk's: the old one is as it was.
     pub async fn store_beside(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
-        let path = self.dir.join(name);
+        let _beside = Beside::begin(self).await;
+        self.replace_beside(name, bytes).await
+    }
+
+    /// The same, for whoever flushes.
+    pub(super) async fn replace_beside(
+        &self,
+        name: &str,
+        bytes: &[u8],
+    ) -> Result<(), StorageError> {
+        let path = self.dir().join(name);
         let stored = fs::replace(&path, bytes).await;
         stored.map_err(|error| StorageError::of(&path, "replace", &error))
     }
@@ -136,7 +167,8 @@ impl Log {
     /// # Errors
     /// The disk's.
     pub async fn load_beside(&self, name: &str) -> Result<Option<Vec<u8>>, StorageError> {
-        let path = self.dir.join(name);
+        let _beside = Beside::begin(self).await;
+        let path = self.dir().join(name);
         match fs::read(&path).await {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -162,10 +194,10 @@ impl Log {
         };
         if !epochs_stored {
             // This syncs the names as well.
-            self.store_beside("epochs", &bytes).await?;
+            self.replace_beside("epochs", &bytes).await?;
         } else if !names_synced {
-            let synced = fs::sync_dir(&self.dir).await;
-            synced.map_err(|error| StorageError::of(&self.dir, "sync", &error))?;
+            let synced = fs::sync_dir(&self.dir()).await;
+            synced.map_err(|error| StorageError::of(&self.dir(), "sync", &error))?;
         }
         let mut state = self.state.borrow_mut();
         // Appends went on meanwhile.
@@ -189,7 +221,7 @@ impl Log {
         let to = Reached { segment: index, position: segment.end, offset: state.log_end };
         let (kind, partition, end) = (EntryKind::Append, self.id, state.log_end);
         let entry = Entry { kind, partition, at, end, len, crc: 0 };
-        let mut bytes = self.home.shared_lists.borrow_mut().pop().unwrap_or_default();
+        let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
         let behind = state.lags().then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
@@ -210,7 +242,7 @@ impl Log {
         let handed = async {
             let journaled = journal.append(entry, &mut bytes).await;
             bytes.clear();
-            self.home.shared_lists.borrow_mut().push(bytes);
+            self.home().shared_lists.borrow_mut().push(bytes);
             match journaled {
                 Journaled::Durable => {
                     let mut state = self.state.borrow_mut();
@@ -226,7 +258,7 @@ impl Log {
                 Journaled::NoRoom => Ok(false),
                 Journaled::Failed(error) => {
                     // All partitions of the directory depend on it.
-                    self.home.health.set_offline(&error);
+                    self.home().health.set_offline(&error);
                     Err(error)
                 }
             }
@@ -283,7 +315,7 @@ impl Log {
 
     /// What has an index in memory, if the one on the disk lacks much of it.
     fn index_to_store(&self, index: usize) -> Option<Ref<'_, LogSegment>> {
-        let unindexed_bytes_max = self.home.sync_behind.unindexed_bytes_max();
+        let unindexed_bytes_max = self.home().sync_behind.unindexed_bytes_max();
         Ref::filter_map(self.state.borrow(), |state| {
             let segment = &state.segments[index];
             assert_eq!(state.synced, state.written, "an index is of what is synced");
@@ -301,7 +333,7 @@ impl Log {
         let stored = {
             let Some(segment) = self.index_to_store(index) else { return };
             let encoded = segment.index.as_ref().map(|known| known.encode(u64::from(end)));
-            (segment.index_path(&self.dir), encoded.unwrap_or_default())
+            (segment.index_path(&self.dir()), encoded.unwrap_or_default())
         };
         assert!(!stored.1.is_empty(), "there is an index");
         if fs::replace_before_sync(&stored.0, &stored.1).await.is_ok() {
@@ -325,7 +357,7 @@ impl Log {
         assert!(reached.offset <= state.written.offset, "what is synced is written");
         state.synced = reached;
         drop(state);
-        if let Some(journal) = &self.home.journal {
+        if let Some(journal) = &self.home().journal {
             journal.note(self);
         }
     }
@@ -404,9 +436,9 @@ impl Log {
     }
 
     async fn open_for_writing(&self, index: usize) -> Result<Rc<OpenFile>, StorageError> {
-        let place = self.home.place_for_file(self).await;
-        let path = self.state.borrow().segments[index].log_path(&self.dir);
-        let file = open_file(&path, self.home.direct, true)?;
+        let place = self.home().place_for_file(self).await;
+        let path = self.state.borrow().segments[index].log_path(&self.dir());
+        let file = open_file(&path, self.home().direct, true)?;
         let mut state = self.state.borrow_mut();
         // A new one, if it has no space yet.
         state.names_synced &= state.segments[index].allocated > 0;
@@ -416,7 +448,7 @@ impl Log {
 
     pub(crate) fn keep_open(&self, index: usize, file: File, place: Held) -> Rc<OpenFile> {
         let file = OpenFile::new(file, place);
-        let kept = self.home.may_keep_open(self).then(|| Rc::clone(&file));
+        let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
         self.state.borrow_mut().segments[index].file = kept;
         file
     }
@@ -462,13 +494,13 @@ impl Log {
         let segment_bytes = u64::from(self.settings().segment_bytes).next_multiple_of(4096);
         let target = (allocated.next_multiple_of(4096) + ahead).min(segment_bytes).max(wanted);
         assert!(allocated < wanted && wanted <= target, "space is taken ahead");
-        let path = self.state.borrow().segments[index].log_path(&self.dir);
+        let path = || self.state.borrow().segments[index].log_path(&self.dir());
         let mut result = file.allocate(allocated, target - allocated).await.map(|()| target);
         if result.is_err() && wanted < target {
             // Nearly full: take just what is needed.
             result = file.allocate(allocated, wanted - allocated).await.map(|()| wanted);
         }
-        let allocated = result.map_err(|error| StorageError::of(&path, "fallocate", &error))?;
+        let allocated = result.map_err(|error| StorageError::of(&path(), "fallocate", &error))?;
         assert!(allocated >= wanted, "what was asked for is there");
         self.state.borrow_mut().segments[index].allocated = allocated;
         Ok(())
@@ -510,7 +542,7 @@ impl Log {
         };
         let (head, body) = runtime::both(head, body).await;
         head.and(body).map_err(|error| {
-            let path = self.state.borrow().segments[index].log_path(&self.dir);
+            let path = self.state.borrow().segments[index].log_path(&self.dir());
             StorageError::of(&path, "write", &error)
         })?;
         let reached = Reached { segment: index, position: end, offset: ends_at };
@@ -531,7 +563,7 @@ impl Log {
         if durable {
             self.on_synced(reached);
         } else {
-            self.home.sync_behind.on_written(self, end - from);
+            self.home().sync_behind.on_written(self, end - from);
         }
         Ok(())
     }
@@ -547,13 +579,13 @@ impl Log {
         dsync: bool,
     ) -> io::Result<u32> {
         assert_eq!(start, block_floor(start), "a write begins at a block");
-        let mut pieces = self.home.piece_lists.borrow_mut().pop().unwrap_or_default();
+        let mut pieces = self.home().piece_lists.borrow_mut().pop().unwrap_or_default();
         assert!(pieces.is_empty(), "a list comes empty");
         let (next, block) = self.pieces_of(index, start, end, &mut pieces);
         let written = file.write_at(&mut pieces, u64::from(start), dsync).await;
-        self.home.piece_lists.borrow_mut().push(pieces);
+        self.home().piece_lists.borrow_mut().push(pieces);
         if let Some(block) = block {
-            self.home.blocks.borrow_mut().retire(block);
+            self.home().blocks.borrow_mut().retire(block);
         }
         assert!(next > start, "each write goes on");
         written.map(|()| next)
@@ -588,7 +620,7 @@ impl Log {
                 position = whole;
             }
             if position < slab_end {
-                let mut block = self.home.blocks.borrow_mut().take_or_grow();
+                let mut block = self.home().blocks.borrow_mut().take_or_grow();
                 let range =
                     (position - slab.position) as usize..(slab_end - slab.position) as usize;
                 block.append(&slab.writer.bytes()[range]);
@@ -603,7 +635,7 @@ impl Log {
     async fn sync_file(&self, index: usize, file: &File) -> Result<(), StorageError> {
         let synced = file.sync(true).await;
         synced.map_err(|error| {
-            let path = self.state.borrow().segments[index].log_path(&self.dir);
+            let path = self.state.borrow().segments[index].log_path(&self.dir());
             StorageError::of(&path, "fdatasync", &error)
         })
     }
@@ -637,7 +669,7 @@ impl Log {
             let state = self.state.borrow();
             let segment = &state.segments[index];
             let encoded = segment.index.as_ref().map(|i| i.encode(u64::from(segment.end)));
-            (segment.log_path(&self.dir), segment.index_path(&self.dir), segment.end, encoded)
+            (segment.log_path(&self.dir()), segment.index_path(&self.dir()), segment.end, encoded)
         };
         let cut = file.set_len(u64::from(end));
         cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
@@ -796,7 +828,7 @@ mod tests {
             builder.push(0, None, Some(&[7; 20_000]), &[]);
             let bytes = builder.finish(Compression::None).to_vec();
             let batch = RecordBatch::validate_produced(&bytes, 1 << 20).unwrap();
-            let path = log.state.borrow().segments[0].index_path(&log.dir);
+            let path = log.state.borrow().segments[0].index_path(&log.dir());
             for number in 1..100_u64 {
                 log.append(batch, log.log_end(), LeaderEpoch(1)).unwrap();
                 log.flush(true).await.unwrap();

@@ -62,8 +62,8 @@ pub struct TimestampOffset {
 /// One partition's log. Lives on one shard; shared there by appends, reads and the flush.
 pub struct Log {
     pub(super) id: TopicPartition,
-    pub(super) home: Rc<LogDir>,
-    pub(super) dir: PathBuf,
+    /// It changes only while nobody flushes, reads from the disk, compacts or deletes.
+    pub(super) home: RefCell<Rc<LogDir>>,
     settings: Cell<LogSettings>,
     me: Weak<Self>,
     pub(super) state: RefCell<LogState>,
@@ -82,6 +82,12 @@ pub struct Log {
     pub(super) cuts: Cell<usize>,
     /// So many delete from its start: a cut waits for them, and they for a cut.
     pub(super) deletes: Cell<usize>,
+    /// The first segment that was cut since whoever copies its files has looked.
+    pub(super) cut_from: Cell<Option<Offset>>,
+    /// It is about to be in another directory: nothing new counts as safe, and files beside the segments rest.
+    pub(super) is_leaving: Cell<bool>,
+    /// So many read or replace one of those.
+    pub(super) beside: Cell<usize>,
     /// What took it offline, until someone was told.
     pub(super) failure: RefCell<Option<StorageError>>,
 }
@@ -184,8 +190,7 @@ impl Log {
         assert!(ends_above || log_end == Offset::ZERO, "an epoch that wrote nothing is not known");
         let log = Rc::new_cyclic(|me| Self {
             id,
-            dir: home.partition_path(id),
-            home: Rc::clone(home),
+            home: RefCell::new(Rc::clone(home)),
             settings: Cell::new(settings),
             me: Weak::clone(me),
             state: RefCell::new(LogState {
@@ -218,6 +223,9 @@ impl Log {
             compacting: Cell::new(false),
             cuts: Cell::new(0),
             deletes: Cell::new(0),
+            cut_from: Cell::new(None),
+            is_leaving: Cell::new(false),
+            beside: Cell::new(0),
             failure: RefCell::new(None),
         });
         if let Some(journal) = &home.journal {
@@ -248,7 +256,7 @@ impl Log {
 
     /// The journal need not know of it.
     pub(crate) fn drop_from_journal(&self) {
-        if let Some(journal) = &self.home.journal {
+        if let Some(journal) = &self.home().journal {
             journal.forget(self.id);
         }
     }
@@ -259,8 +267,13 @@ impl Log {
 
     /// The directory it lies in, and what it shares with others there.
     #[must_use]
-    pub fn home(&self) -> &Rc<LogDir> {
-        &self.home
+    pub fn home(&self) -> Rc<LogDir> {
+        Rc::clone(&self.home.borrow())
+    }
+
+    /// Where its files are.
+    pub(super) fn dir(&self) -> PathBuf {
+        self.home().partition_path(self.id)
     }
 
     /// How it is kept.
@@ -335,11 +348,12 @@ impl Log {
         let end = u64::from(active.end).next_multiple_of(DISK_BLOCK_BYTES as u64);
         let has_place = state.written.segment == index && end <= active.allocated;
         let is_held = active.lasting_from.is_some_and(|from| from <= safe.position);
-        if !has_place || safe.segment != index || !is_held || !self.home.cache.lasts() {
+        let may_keep = self.home().cache.lasts() && !self.is_leaving.get();
+        if !has_place || safe.segment != index || !is_held || !may_keep {
             return false;
         }
         let (base, end) = (active.base, active.end);
-        active.tell(safe.position, |position| label(self.home.id(), self.id, base, position));
+        active.tell(safe.position, |position| label(self.home().id(), self.id, base, position));
         if !state.keeps() {
             state.kept_since = clock::now();
         }
@@ -359,7 +373,7 @@ impl Log {
     /// Whether a disk error took it offline, or it is deleted: it then takes no appends.
     #[must_use]
     pub fn is_offline(&self) -> bool {
-        self.state.borrow().offline || self.is_deleted() || self.home.health.is_offline()
+        self.state.borrow().offline || self.is_deleted() || self.home().health.is_offline()
     }
 
     /// The epoch of the newest records, if there are any.
@@ -452,7 +466,7 @@ impl Log {
             let Some(missing) = needed.checked_sub(fresh.bytes()).filter(|bytes| *bytes > 0) else {
                 break;
             };
-            fresh.push(self.home.cache.take(self.weak_tenant(), missing));
+            fresh.push(self.home().cache.take(self.weak_tenant(), missing));
         }
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
@@ -474,7 +488,7 @@ impl Log {
         assert!(active.base <= base, "a batch lies in its segment");
         assert!(state.written.offset <= base, "nothing is written before it is appended");
         if !self.holds_slabs.replace(true) {
-            self.home.cache.on_holder(true);
+            self.home().cache.on_holder(true);
         }
         Ok(())
     }
@@ -483,7 +497,7 @@ impl Log {
     pub(super) fn count_slabs(&self, state: &LogState) {
         let holds = state.segments.iter().any(|segment| !segment.slabs.is_empty());
         if !holds && self.holds_slabs.replace(false) {
-            self.home.cache.on_holder(false);
+            self.home().cache.on_holder(false);
         }
     }
 
@@ -494,7 +508,7 @@ impl Log {
         assert!(offset <= state.log_end, "what is safe was appended");
         assert!(state.log_start <= offset, "what is deleted was safe");
         for dropped in state.segments.drain(segment + 1..) {
-            dropped.retire_slabs(&self.home.cache);
+            dropped.retire_slabs(&self.home().cache);
         }
         let active = &mut state.segments[segment];
         // Written bytes may be shared with readers, so the slab they end in is copied, not cut.
@@ -503,7 +517,7 @@ impl Log {
             let (at, kept) = (slab.position, position.saturating_sub(slab.position) as usize);
             let mut gone: Vec<ChunkWriter> = slab.writers().collect();
             if kept > 0 {
-                let mut writer = self.home.cache.take_as(&gone[0]);
+                let mut writer = self.home().cache.take_as(&gone[0]);
                 writer.append(&gone[0].bytes()[..kept]);
                 assert_eq!(writer.filled(), kept, "a copy has the size of what it is of");
                 // What memory alone holds stays told until its segment has it.
@@ -511,7 +525,7 @@ impl Log {
                 if writer.lasts()
                     && let Some(old) = original.take()
                 {
-                    writer.set_label(&label(self.home.id(), self.id, active.base, at));
+                    writer.set_label(&label(self.home().id(), self.id, active.base, at));
                     writer.tell(kept.min(old.told()));
                     gone.push(old);
                 }
@@ -520,7 +534,7 @@ impl Log {
                 }
                 active.slabs.push_back(Slab { position: at, writer, original });
             }
-            gone.into_iter().for_each(|writer| self.home.cache.retire(writer));
+            gone.into_iter().for_each(|writer| self.home().cache.retire(writer));
         }
         if active.slabs.is_empty() && position > block_floor(position) {
             assert!(!active.last_block.is_empty(), "the last block is kept when no slab holds it");
@@ -567,7 +581,7 @@ impl Log {
         }
         let Slab { writer, original, .. } = segment.slabs.pop_front()?;
         self.count_slabs(&state);
-        original.into_iter().for_each(|original| self.home.cache.retire(original));
+        original.into_iter().for_each(|original| self.home().cache.retire(original));
         Some(writer)
     }
 
@@ -616,17 +630,17 @@ impl Drop for Log {
     /// Gives the slabs back: the cache's budget outlives its logs.
     fn drop(&mut self) {
         let keeps = self.state.get_mut().keeps() && !self.is_deleted();
-        for segment in self.state.get_mut().segments.drain(..) {
+        for segment in std::mem::take(&mut self.state.get_mut().segments) {
             if keeps {
                 // It was not closed: what memory alone holds is for the next process.
                 let writers = segment.slabs.into_iter().flat_map(Slab::writers);
-                writers.for_each(|writer| self.home.cache.leave(&writer));
+                writers.for_each(|writer| self.home().cache.leave(&writer));
             } else {
-                segment.retire_slabs(&self.home.cache);
+                segment.retire_slabs(&self.home().cache);
             }
         }
         if self.holds_slabs.get() {
-            self.home.cache.on_holder(false);
+            self.home().cache.on_holder(false);
         }
     }
 }

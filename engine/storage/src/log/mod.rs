@@ -11,6 +11,7 @@ pub mod left_tails;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]
 pub mod log;
+pub mod moving;
 pub mod open;
 pub(crate) mod read;
 pub(crate) mod recovery;

@@ -206,7 +206,7 @@ impl Log {
 
     pub(super) fn damaged(&self, index: usize, position: u64) -> StorageError {
         StorageError::Corrupt {
-            path: self.state.borrow().segments[index].log_path(&self.dir),
+            path: self.state.borrow().segments[index].log_path(&self.dir()),
             position,
             what: "not the batch that belongs here",
         }
@@ -232,9 +232,9 @@ impl Log {
         let file = match file {
             Some(file) => file,
             None => {
-                let place = self.home.place_for_file(self).await;
-                let path = self.state.borrow().segments[index].log_path(&self.dir);
-                self.keep_open(index, open_file(&path, self.home.direct, false)?, place)
+                let place = self.home().place_for_file(self).await;
+                let path = self.state.borrow().segments[index].log_path(&self.dir());
+                self.keep_open(index, open_file(&path, self.home().direct, false)?, place)
             }
         };
         let from = block_floor(position);
@@ -243,7 +243,7 @@ impl Log {
         let writer = ChunkWriter::with_capacity(bytes);
         let (read, writer) = file.read_at(writer, u64::from(from), bytes).await;
         let read = read.map_err(|error| {
-            let path = self.state.borrow().segments[index].log_path(&self.dir);
+            let path = self.state.borrow().segments[index].log_path(&self.dir());
             StorageError::of(&path, "read", &error)
         })?;
         if read < skip + len {
@@ -260,7 +260,7 @@ impl Log {
             if segment.index.is_some() {
                 return Ok(());
             }
-            let paths = (segment.log_path(&self.dir), segment.index_path(&self.dir));
+            let paths = (segment.log_path(&self.dir()), segment.index_path(&self.dir()));
             (paths.0, paths.1, segment.base, segment.compacted.is_some())
         };
         let stored = fs::read(&index_path).await.ok();
@@ -270,8 +270,8 @@ impl Log {
         let mut from = loaded
             .last()
             .map_or((0, base), |e| (e.position, base.plus(i64::from(e.relative_offset))));
-        let _place = self.home.place_for_file(self).await;
-        let file = open_file(&path, self.home.direct, false)?;
+        let _place = self.home().place_for_file(self).await;
+        let file = open_file(&path, self.home().direct, false)?;
         let mut ignored = LeaderEpochs::default();
         loop {
             // Writes of the active segment go on meanwhile.

@@ -16,7 +16,7 @@ use runtime::fs;
 pub(crate) const START_FILE: &str = "start";
 const START_MAGIC: &[u8; 8] = b"WEIRSTRT";
 
-fn encode_start(start: Offset) -> Vec<u8> {
+pub(super) fn encode_start(start: Offset) -> Vec<u8> {
     let mut out = START_MAGIC.to_vec();
     out.extend_from_slice(&start.0.to_be_bytes());
     let crc = crc32c::checksum(&out);
@@ -123,7 +123,7 @@ impl Log {
             let state = self.state.borrow();
             let segment = &state.segments[index];
             let compacted = segment.compacted.is_some();
-            (segment.appended_ms, segment.log_path(&self.dir), compacted)
+            (segment.appended_ms, segment.log_path(&self.dir()), compacted)
         };
         // When a compacted file was made says nothing of its records.
         let found =
@@ -141,13 +141,13 @@ impl Log {
         if start > self.flushed().written {
             return Err(StorageError::Unusable(format!(
                 "{}: only what is safe is deleted, and the log ends before {start}, or was cut meanwhile",
-                self.dir.display()
+                self.dir().display()
             )));
         }
         if start <= self.log_start() {
             return Ok(());
         }
-        let home = &self.home;
+        let home = self.home();
         if start == self.log_end() {
             with_reserve(home.reserve(), async || self.roll().await).await?;
         }
@@ -169,7 +169,7 @@ impl Log {
         }
         let mut result = Ok(());
         for segment in removed {
-            let paths = [segment.index_path(&self.dir), segment.log_path(&self.dir)];
+            let paths = [segment.index_path(&self.dir()), segment.log_path(&self.dir())];
             for path in paths {
                 match fs::remove_large_file(&path).await {
                     Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -178,7 +178,7 @@ impl Log {
                     _ => {}
                 }
             }
-            segment.retire_slabs(&self.home.cache);
+            segment.retire_slabs(&self.home().cache);
         }
         self.end_flush(result)
     }
@@ -220,7 +220,7 @@ impl Log {
     }
 
     async fn note_log_start(&self, start: Offset) -> Result<(), StorageError> {
-        let Some(journal) = &self.home.journal else { return self.store_start(start).await };
+        let Some(journal) = &self.home().journal else { return self.store_start(start).await };
         match journal.append(self.log_start_entry(start), &mut Vec::new()).await {
             Journaled::Durable => Ok(()),
             Journaled::NoRoom => self.store_start(start).await,

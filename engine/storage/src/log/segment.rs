@@ -228,6 +228,13 @@ impl LogSegment {
         }
     }
 
+    /// The file has all that was told: slabs are labelled anew when there is more.
+    pub(crate) fn untell_all(&self) {
+        for slab in &self.slabs {
+            slab.original.iter().chain([&slab.writer]).for_each(|writer| writer.tell(0));
+        }
+    }
+
     /// Gives back the memory of a segment that is no more.
     pub(crate) fn retire_slabs(self, cache: &TailCache) {
         self.slabs.into_iter().flat_map(Slab::writers).for_each(|writer| cache.retire(writer));

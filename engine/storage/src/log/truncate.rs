@@ -81,16 +81,16 @@ impl Log {
         let has_journal = self.note_begun(place).await?;
         assert_eq!(before, self.log_end(), "nothing is appended while a log is cut");
         let gone = self.cut_in_memory(place);
-        let paths = gone.iter().map(|segment| segment.log_path(&self.dir)).collect::<Vec<_>>();
+        let paths = gone.iter().map(|segment| segment.log_path(&self.dir())).collect::<Vec<_>>();
         for segment in gone {
-            segment.retire_slabs(&self.home.cache);
+            segment.retire_slabs(&self.home().cache);
         }
         let (path, is_kept) = {
             let state = self.state.borrow();
-            (state.segments[state.written.segment].log_path(&self.dir), place.position > 0)
+            (state.segments[state.written.segment].log_path(&self.dir()), place.position > 0)
         };
         let kept = is_kept.then_some((path.as_path(), place.position));
-        cut_files(&self.dir, self.home.direct, &paths, kept).await?;
+        cut_files(&self.dir(), self.home().direct, &paths, kept).await?;
         let mut state = self.state.borrow_mut();
         let index = state.written.segment;
         let active = &mut state.segments[index];
@@ -157,7 +157,7 @@ impl Log {
         }
         Err(StorageError::Unusable(format!(
             "{}: the log begins at {}, and is not cut back to {}",
-            self.dir.display(),
+            self.dir().display(),
             self.log_start(),
             place.offset
         )))
@@ -165,18 +165,18 @@ impl Log {
 
     /// The journal knows that the cut has begun. False if there is none.
     async fn note_begun(&self, place: LogPosition) -> Result<bool, StorageError> {
-        let Some(journal) = &self.home.journal else { return Ok(false) };
+        let Some(journal) = &self.home().journal else { return Ok(false) };
         let entry = Entry::note(EntryKind::Truncating, self.id, place);
         match journal.append(entry, &mut Vec::new()).await {
             Journaled::Durable => Ok(true),
-            Journaled::NoRoom => Err(StorageError::Full { path: self.home.path().to_owned() }),
+            Journaled::NoRoom => Err(StorageError::Full { path: self.home().path().to_owned() }),
             Journaled::Failed(error) => Err(error),
         }
     }
 
     /// The journal knows that the cut is done.
     async fn note_done(&self) -> Result<(), StorageError> {
-        let Some(journal) = &self.home.journal else { return Ok(()) };
+        let Some(journal) = &self.home().journal else { return Ok(()) };
         let entry = Entry { kind: EntryKind::Truncated, ..self.synced_entry() };
         match journal.insist(entry).await {
             Journaled::Durable => Ok(()),
@@ -186,7 +186,7 @@ impl Log {
                 Err(StorageError::Offline)
             }
             Journaled::Failed(error) => {
-                self.home.health.set_offline(&error);
+                self.home().health.set_offline(&error);
                 Err(error)
             }
         }
@@ -221,10 +221,11 @@ impl Log {
         state.segments[index].check();
         assert_eq!(state.segments.len(), index + 1, "nothing follows the cut");
         self.cleaned_to.set(None);
+        self.cut_from.set(self.cut_from.get().into_iter().chain([place.segment]).min());
         self.count_slabs(state);
         if place.position > 0 {
             let kept = gone.remove(0);
-            kept.retire_slabs(&self.home.cache);
+            kept.retire_slabs(&self.home().cache);
         }
         gone
     }

@@ -1,0 +1,408 @@
+//! Moving a log to another data directory while it is used (KIP-113).
+//!
+//! Its files are copied while they grow. For the last bytes flushes and reads from the disk wait, and appends gather in
+//! memory. It is the same log afterwards: whoever uses it has seen one slow flush.
+
+use crate::directory::log_dir::{LogDir, remove_named};
+use crate::directory::moves::{MoveId, path_of, rename};
+use crate::directory::reserve::with_reserve;
+use crate::error::{Concern, StorageError};
+use crate::log::log::{Log, block_floor, open_file};
+use crate::log::retain::{START_FILE, encode_start};
+use crate::log::segment_files::stem_of;
+use model::Offset;
+use model::limits::DISK_BLOCK_BYTES;
+use runtime::buffer::ChunkPool;
+use runtime::{fs, timer};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Read and written at a time.
+const PIECE_BYTES: u32 = 1024 * 1024;
+/// So much at most is left to copy when flushes begin to wait.
+const LAST_BYTES: u64 = 8 * 1024 * 1024;
+/// Once the original has given up its name, what may pass is tried so often.
+const TRIES: usize = 20;
+const BETWEEN_TRIES: Duration = Duration::from_millis(100);
+
+/// How far a copy is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Copied {
+    /// Bytes that it has.
+    pub bytes: u64,
+    /// It has all records below this one, and perhaps more.
+    pub below: Offset,
+}
+
+/// What the file of a segment holds.
+#[derive(Clone, PartialEq, Eq)]
+struct Part {
+    /// Its name without extension.
+    stem: String,
+    base: Offset,
+    bytes: u32,
+    is_sealed: bool,
+}
+
+/// A log on its way.
+pub(crate) struct Move {
+    id: MoveId,
+    log: Rc<Log>,
+    from: Rc<LogDir>,
+    to: Rc<LogDir>,
+    /// What the copy has, durably, by stem.
+    parts: BTreeMap<String, Part>,
+    /// The sum of their bytes.
+    bytes: u64,
+    memory: ChunkPool,
+    /// The original has given up its name: only a start may remove the copy.
+    is_renamed: bool,
+}
+
+/// Why a move did not come to its end.
+enum Stop {
+    Unwanted,
+    /// Too much is left, or the log is being cut.
+    NotYet,
+    /// The log goes on as it was.
+    Failed(StorageError),
+    /// The log has failed, as in a flush.
+    LogFailed(StorageError),
+}
+
+impl From<StorageError> for Stop {
+    fn from(error: StorageError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Move {
+    /// See `LogManager::move_log`. Nothing else runs between the change of the log's home and the return.
+    pub(crate) async fn run(
+        log: &Rc<Log>,
+        to: &Rc<LogDir>,
+        is_wanted: &dyn Fn() -> bool,
+        pace: &impl AsyncFn(usize, Copied),
+    ) -> Result<bool, StorageError> {
+        let mut this = Self {
+            id: MoveId::fresh(log.id),
+            log: Rc::clone(log),
+            from: log.home(),
+            to: Rc::clone(to),
+            parts: BTreeMap::new(),
+            bytes: 0,
+            memory: ChunkPool::new(PIECE_BYTES as usize, 2, 0),
+            is_renamed: false,
+        };
+        assert!(!Rc::ptr_eq(&this.from, to), "it goes elsewhere");
+        let Err(stop) = this.until_there(is_wanted, pace).await else {
+            // Else the next start does.
+            let _ = remove_named(this.from.path(), &this.id.original());
+            return Ok(true);
+        };
+        if !this.is_renamed {
+            let _ = remove_named(to.path(), &this.id.copy());
+        }
+        let (Stop::Failed(error) | Stop::LogFailed(error)) = stop else { return Ok(false) };
+        if let StorageError::Io { path, .. } = &error
+            && error.concern() == Concern::Directory
+        {
+            let has = |home: &&Rc<LogDir>| path.starts_with(home.path().join("partitions"));
+            [&this.from, to].into_iter().find(has).inspect(|home| home.health.set_offline(&error));
+        }
+        if log.is_deleted() { Ok(false) } else { Err(error) }
+    }
+
+    async fn until_there(
+        &mut self,
+        is_wanted: &dyn Fn() -> bool,
+        pace: &impl AsyncFn(usize, Copied),
+    ) -> Result<(), Stop> {
+        let dir = self.copy_dir();
+        fs::create_dir(&dir).map_err(|error| StorageError::of(&dir, "mkdir", &error))?;
+        self.to.sync_names().await?;
+        loop {
+            self.copy_segments(is_wanted, pace).await?;
+            if self.bytes_left() <= LAST_BYTES {
+                match self.hand_over(is_wanted).await {
+                    Err(Stop::NotYet) => timer::sleep(BETWEEN_TRIES).await,
+                    ended => return ended,
+                }
+            }
+        }
+    }
+
+    fn copy_dir(&self) -> PathBuf {
+        path_of(self.to.path(), &self.id.copy())
+    }
+
+    /// What the log's files hold now.
+    fn originals(&self) -> Vec<Part> {
+        let state = self.log.state.borrow();
+        let segments = state.segments[..=state.written.segment].iter().enumerate();
+        let parts = segments.map(|(index, segment)| {
+            let is_sealed = index < state.written.segment;
+            let bytes = if is_sealed { segment.end } else { state.written.position };
+            Part {
+                stem: stem_of(segment.base, segment.compacted),
+                base: segment.base,
+                bytes,
+                is_sealed,
+            }
+        });
+        parts.filter(|part| part.bytes > 0).collect()
+    }
+
+    /// Bytes of a segment that need not be copied again.
+    fn has(&self, part: &Part) -> u32 {
+        let is_cut = self.log.cut_from.get().is_some_and(|base| base <= part.base);
+        self.parts.get(&part.stem).filter(|_| !is_cut).map_or(0, |copy| copy.bytes)
+    }
+
+    fn bytes_left(&self) -> u64 {
+        self.originals().iter().map(|part| u64::from(part.bytes - self.has(part))).sum()
+    }
+
+    fn check(&self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
+        if self.log.is_offline() || self.to.health.is_offline() {
+            return Err(Stop::Failed(StorageError::Offline));
+        }
+        if is_wanted() { Ok(()) } else { Err(Stop::Unwanted) }
+    }
+
+    /// Makes the copy's segments what the log's are now.
+    async fn copy_segments(
+        &mut self,
+        is_wanted: &dyn Fn() -> bool,
+        pace: &impl AsyncFn(usize, Copied),
+    ) -> Result<(), Stop> {
+        let (originals, cut_from) = (self.originals(), self.log.cut_from.take());
+        let is_kept = |part: &&Part| cut_from.is_none_or(|base| part.base < base);
+        let kept: BTreeSet<_> = originals.iter().filter(is_kept).map(|part| &part.stem).collect();
+        let gone: Vec<_> = self.parts.extract_if(.., |stem, _| !kept.contains(stem)).collect();
+        for (stem, part) in gone {
+            self.bytes -= u64::from(part.bytes);
+            remove(&self.copy_dir().join(format!("{stem}.idx"))).await?;
+            remove(&self.copy_dir().join(format!("{stem}.log"))).await?;
+        }
+        // Producers of other partitions there would be refused before the move fails.
+        if fs::space(self.to.path()).is_ok_and(|(_, free)| free.unsigned_abs() < self.bytes_left())
+        {
+            return Err(Stop::Failed(StorageError::Full { path: self.to.path().to_owned() }));
+        }
+        for part in originals {
+            if self.parts.get(&part.stem) == Some(&part) {
+                continue;
+            }
+            match self.copy_segment(&part, is_wanted, pace).await {
+                // Deleted, compacted or cut meanwhile: the next round knows.
+                Err(Stop::Failed(error))
+                    if error.concern() == Concern::Partition && self.has_changed(&part) => {}
+                copied => copied?,
+            }
+        }
+        self.check(is_wanted)
+    }
+
+    fn has_changed(&self, part: &Part) -> bool {
+        self.log.cut_from.get().is_some()
+            || self.originals().iter().all(|now| now.stem != part.stem)
+    }
+
+    async fn copy_segment(
+        &mut self,
+        part: &Part,
+        is_wanted: &dyn Fn() -> bool,
+        pace: &impl AsyncFn(usize, Copied),
+    ) -> Result<(), Stop> {
+        let nothing = Part { bytes: 0, is_sealed: false, ..part.clone() };
+        let had = self.parts.entry(part.stem.clone()).or_insert(nothing).bytes;
+        assert!(had <= part.bytes, "a segment that was not cut has only grown");
+        let name = format!("{}.log", part.stem);
+        let (from, to) = (self.log.dir().join(&name), self.copy_dir().join(name));
+        let original = open_file(&from, self.from.direct, false)?;
+        let copy = open_file(&to, self.to.direct, true)?;
+        let failed = |operation, error| StorageError::of(&to, operation, &error);
+        let space = u64::from(part.bytes).next_multiple_of(DISK_BLOCK_BYTES as u64);
+        copy.allocate(0, space).await.map_err(|error| failed("fallocate", error))?;
+        for position in (block_floor(had)..part.bytes).step_by(PIECE_BYTES as usize) {
+            self.check(is_wanted)?;
+            let len = (part.bytes - position).min(PIECE_BYTES) as usize;
+            let (position, blocks) = (u64::from(position), len.next_multiple_of(DISK_BLOCK_BYTES));
+            let (read, mut piece) =
+                original.read_at(self.memory.take_or_grow(), position, blocks).await;
+            if read.map_err(|error| StorageError::of(&from, "read", &error))? < len {
+                let what = "the file ends before its last batch";
+                return Err(Stop::Failed(StorageError::Corrupt { path: from, position, what }));
+            }
+            if len < piece.filled() {
+                // What follows in the last block may never count.
+                let whole = std::mem::replace(&mut piece, self.memory.take_or_grow());
+                piece.append(&whole.bytes()[..len]);
+                self.memory.retire(whole);
+            }
+            let written =
+                copy.write_at(&mut vec![piece.disk_range(0..blocks)], position, false).await;
+            written.map_err(|error| failed("write", error))?;
+            self.memory.retire(piece);
+            let bytes = self.bytes - u64::from(had) + position + len as u64;
+            pace(len, Copied { bytes, below: part.base }).await;
+        }
+        copy.set_len(u64::from(part.bytes)).map_err(|error| failed("truncate", error))?;
+        copy.sync(false).await.map_err(|error| failed("fsync", error))?;
+        if part.is_sealed {
+            self.copy_small(&format!("{}.idx", part.stem)).await?;
+        }
+        self.bytes += u64::from(part.bytes - had);
+        self.parts.insert(part.stem.clone(), part.clone());
+        Ok(())
+    }
+
+    /// Copies a file that is only ever replaced, if there is one.
+    async fn copy_small(&self, name: &str) -> Result<(), StorageError> {
+        let (from, to) = (self.log.dir().join(name), self.copy_dir().join(name));
+        let bytes = match fs::read(&from).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(|error| StorageError::of(&from, "read", &error))?,
+        };
+        fs::replace(&to, &bytes).await.map_err(|error| StorageError::of(&to, "replace", &error))
+    }
+
+    /// Has everybody wait who would touch the log's files, and ends the move.
+    async fn hand_over(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
+        let log = Rc::clone(&self.log);
+        let _others = log.exclude_others().await;
+        log.begin_removing().await;
+        assert!(!log.is_leaving.replace(true), "one move at a time");
+        log.idle.until(|| (log.beside.get() == 0).then_some(())).await;
+        let mut result = self.copy_rest(is_wanted).await;
+        if result.is_ok() {
+            result = self.change_names().await.map_err(Stop::Failed);
+            self.join_home();
+        }
+        log.is_leaving.set(false);
+        log.state.borrow_mut().removing -= 1;
+        let _ = log.end_flush(match &result {
+            Err(Stop::LogFailed(error)) => Err(error.clone()),
+            Err(Stop::Failed(error)) if self.is_renamed => Err(StorageError::Unusable(format!(
+                "its move to {} failed half-way: {error}; the next start finds all of its records",
+                self.to.path().display()
+            ))),
+            _ => Ok(()),
+        });
+        result
+    }
+
+    /// Afterwards the files of the original alone say all of the log, and so do those of the copy.
+    async fn copy_rest(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
+        self.check(is_wanted)?;
+        if self.log.cuts.get() > 1 || self.bytes_left() > LAST_BYTES {
+            return Err(Stop::NotYet);
+        }
+        let sync = async || self.log.sync_for_leaving().await;
+        with_reserve(self.from.reserve(), sync).await.map_err(Stop::LogFailed)?;
+        self.copy_segments(is_wanted, &async |_, _| ()).await?;
+        assert_eq!(self.bytes_left(), 0, "nothing has changed meanwhile");
+        let (from, to) = (self.log.dir(), self.copy_dir());
+        let mut names = fs::list(&from).map_err(|error| StorageError::of(&from, "list", &error))?;
+        // Only segments, their indexes and what is unfinished have an extension.
+        names.retain(|name| !name.contains('.'));
+        let active = self.parts.values().filter(|part| !part.is_sealed);
+        names.extend(active.map(|part| format!("{}.idx", part.stem)));
+        for name in names {
+            self.copy_small(&name).await?;
+        }
+        fs::sync_dir(&to).await.map_err(|error| StorageError::of(&to, "sync", &error))?;
+        Ok(())
+    }
+
+    async fn change_names(&mut self) -> Result<(), StorageError> {
+        // A start believes the journal that knows most, and the log may be cut in its new place.
+        for home in [&self.to, &self.from] {
+            let Some(journal) = home.journal() else { continue };
+            journal.let_go(&*self.log);
+            let forgotten = journal.forget_older(self.log.id).await;
+            if let Err(error) = &forgotten
+                && !error.is_passing()
+            {
+                home.health.set_offline(error);
+            }
+            forgotten?;
+        }
+        let (name, original) = (self.log.id.to_string(), self.id.original());
+        with_reserve(self.from.reserve(), async || rename(self.from.path(), &name, &original))
+            .await?;
+        self.is_renamed = true;
+        insist(&self.from, async || self.from.sync_names().await).await?;
+        insist(&self.to, async || rename(self.to.path(), &self.id.copy(), &name)).await?;
+        insist(&self.to, async || self.to.sync_names().await).await?;
+        self.log.arrive(&self.to);
+        Ok(())
+    }
+
+    /// The journal of the directory that the log is in, the old or the new one, hears of it.
+    fn join_home(&self) {
+        self.log.marks.clear();
+        let home = self.log.home();
+        let Some(journal) = home.journal() else { return };
+        journal.let_go(&*self.log);
+        let is_there = !self.is_renamed || Rc::ptr_eq(&home, &self.to);
+        if is_there && !self.log.is_deleted() {
+            journal.register(&self.log);
+            journal.note(&*self.log);
+        }
+    }
+}
+
+impl Log {
+    /// Puts into its files, durably, what memory and the journal say of it.
+    async fn sync_for_leaving(&self) -> Result<(), StorageError> {
+        assert!(self.is_leaving.get(), "nothing becomes safe meanwhile");
+        while self.state.borrow().synced.offset < self.flushed().written {
+            self.flush_segment(true).await?;
+        }
+        match self.log_start() {
+            Offset::ZERO => Ok(()),
+            start => self.replace_beside(START_FILE, &encode_start(start)).await,
+        }
+    }
+
+    /// Its files are those of the copy from now on.
+    fn arrive(&self, home: &Rc<LogDir>) {
+        let mut state = self.state.borrow_mut();
+        assert!(state.flushing && state.readers == 0, "nobody is in the segments");
+        assert_eq!(state.synced.offset, state.safe().offset, "the copy has all that is safe");
+        for segment in &mut state.segments {
+            segment.file = None;
+            // Labels name the directory.
+            segment.untell_all();
+        }
+        let written = state.written;
+        state.segments[written.segment].allocated = u64::from(block_floor(written.position));
+        *self.home.borrow_mut() = Rc::clone(home);
+    }
+}
+
+/// Tries again what may pass: there is no way back.
+async fn insist(
+    home: &LogDir,
+    work: impl AsyncFn() -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    for _ in 1..TRIES {
+        match with_reserve(home.reserve(), &work).await {
+            Err(error) if error.is_passing() => timer::sleep(BETWEEN_TRIES).await,
+            other => return other,
+        }
+    }
+    work().await
+}
+
+async fn remove(path: &Path) -> Result<(), StorageError> {
+    match fs::remove_large_file(path).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(|error| StorageError::of(path, "unlink", &error)),
+    }
+}
