@@ -60,6 +60,8 @@ pub struct Config {
     /// Per shard and directory; 0: none.
     pub journal_bytes: u64,
     pub retention_check_ms: u64,
+    /// Of moves between directories, unless the cluster says otherwise.
+    pub move_bytes_per_s: u64,
     pub listeners: Vec<ListenerSetting>,
     /// How each of them lets clients in.
     pub doors: Vec<Door>,
@@ -126,6 +128,7 @@ impl Config {
             data_dirs,
             journal_bytes: values.journal_bytes()?,
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
+            move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
             doors: values.doors(&listeners)?,
             guard: values.guard()?.map(Arc::new),
             listeners,

@@ -147,6 +147,8 @@ settings! {
     "A partition larger than this loses its oldest log file, -1: never; topics may set retention.bytes";
     "log.retention.check.interval.ms" = "300000", Long("MS", 1, MAX),
     "How often to look for records to delete";
+    "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
+    "How fast partitions are copied that move between log.dirs";
     "log.flush.interval.messages" = "9223372036854775807", OfTopics("N"),
     "Records are synced once this many are not, whatever acks; topics may set flush.messages";
     "log.flush.interval.ms" = "9223372036854775807", OfTopics("MS"),

@@ -21,6 +21,9 @@ pub const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
+/// The setting that holds back moves between the directories of a broker.
+pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
 /// What only brokers have, and what can be set while they run.
 const OF_BROKERS: &[TopicSetting] = &[
     TopicSetting {
@@ -36,6 +39,13 @@ const OF_BROKERS: &[TopicSetting] = &[
         default: "9223372036854775807",
         kind: Kind::Number(0, i64::MAX),
         about: "Bytes a second that replicas copy that are held back",
+    },
+    TopicSetting {
+        name: MOVE_RATE,
+        from_broker: None,
+        default: "9223372036854775807",
+        kind: Kind::Number(0, i64::MAX),
+        about: "Bytes a second that are copied between the data directories of a broker",
     },
 ];
 

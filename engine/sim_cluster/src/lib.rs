@@ -15,6 +15,7 @@ mod controller_node;
 mod follower;
 mod leaders;
 mod members;
+mod movers;
 mod peer;
 mod pipelining;
 mod producers;

@@ -8,6 +8,7 @@ use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
 use crate::leaders::{BROKERS, GROUP_KEY, Leaders, address_of};
+use crate::movers;
 use crate::peer::one_record;
 use crate::readers::seen;
 use crate::shared::{Outcome, Phase, Shared, name_of, tick};
@@ -69,6 +70,8 @@ struct Run {
     lost_log: Option<(i32, TopicId)>,
     members: Vec<Member>,
     client: MachineNumber,
+    /// Partitions move between directories: where no disk with records is lost.
+    has_moves: bool,
 }
 
 /// Runs one world to its end; panics at a broken promise.
@@ -91,6 +94,7 @@ pub fn run_quorum(seed: u64) -> Outcome {
 
 fn run_under(seed: u64, own: bool) -> Outcome {
     let mut run = Run::new(seed, own);
+    let began = run.world.now();
     for broker in 1..=BROKERS {
         run.start(broker);
     }
@@ -125,6 +129,7 @@ fn run_under(seed: u64, own: bool) -> Outcome {
     );
     let mut outcome = run.shared.outcome.borrow().clone();
     outcome.packets_lost = run.world.packets_lost();
+    outcome.simulated_ms = run.world.now().since(began) / 1_000_000;
     outcome.trace = run.world.trace();
     outcome
 }
@@ -164,6 +169,7 @@ impl Run {
             controllers,
             controller_machine,
             lost_log: None,
+            has_moves: own && movers::are_in(seed),
             members,
             client,
         }
@@ -189,7 +195,7 @@ impl Run {
             ("offsets.topic.replication.factor", "3".to_owned()),
             ("node.id", broker.to_string()),
             ("listeners", format!("PLAINTEXT://{}:9092{controller}", address_of(broker))),
-            ("log.dirs", "/data".to_owned()),
+            ("log.dirs", movers::log_dirs(self.has_moves).to_owned()),
             ("log.segment.bytes", "1048576".to_owned()),
             ("weir.tail.cache.bytes", "1048576".to_owned()),
             ("broker.heartbeat.interval.ms", "80".to_owned()),
@@ -319,8 +325,11 @@ impl Run {
         let shared = Rc::clone(&self.shared);
         shared.senders.set(7);
         shared.others.set(3);
-        let controllers = self.controllers.clone();
+        let (controllers, has_moves) = (self.controllers.clone(), self.has_moves);
         self.world.start(self.client, move || async move {
+            for broker in (1..=BROKERS).filter(|_| has_moves) {
+                spawn(movers::move_on(Rc::clone(&shared), (address_of(broker), 9092).into()));
+            }
             spawn(write(Rc::clone(&shared), 1, -1));
             spawn(write(Rc::clone(&shared), 2, -1));
             spawn(write_in_order(Rc::clone(&shared), 3));

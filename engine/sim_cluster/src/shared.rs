@@ -54,6 +54,10 @@ pub struct Outcome {
     pub shared: u64,
     /// Copies of all topics that were whole in the end.
     pub copied: u64,
+    /// Partitions that went to another directory.
+    pub moved: u64,
+    /// Time that passed in the world.
+    pub simulated_ms: u64,
     pub topics_made: u64,
     pub topics_deleted: u64,
     /// Over everything that happened: equal for equal runs.
@@ -86,6 +90,8 @@ impl Outcome {
         self.assigned += other.assigned;
         self.shared += other.shared;
         self.copied += other.copied;
+        self.moved += other.moved;
+        self.simulated_ms += other.simulated_ms;
         self.topics_made += other.topics_made;
         self.topics_deleted += other.topics_deleted;
         self.trace ^= other.trace;

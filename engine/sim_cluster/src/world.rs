@@ -4,9 +4,9 @@ use crate::assigned::{self, Group};
 use crate::follower::{self, Follower};
 use crate::members::Told;
 use crate::producers::{self, Client, Protocol};
-use crate::shared::{BROKER, Outcome, Phase, Shared, TOPICS};
+use crate::shared::{ADDRESS, BROKER, Outcome, Phase, Shared, TOPICS};
 use crate::sharers::{self, Queue};
-use crate::{members, pipelining, readers, sessions, topics, wake_ups};
+use crate::{members, movers, pipelining, readers, sessions, topics, wake_ups};
 use broker::config::Config;
 use broker::server::{self, Means};
 use runtime::random::Random;
@@ -47,6 +47,7 @@ struct Run {
     follower: Option<Follower>,
     /// Machines lose power in this run; else programs are only killed, and what acks=1 promises is kept, too.
     has_power_cuts: bool,
+    has_moves: bool,
 }
 
 /// Runs one world to its end; panics at a broken promise.
@@ -56,6 +57,7 @@ struct Run {
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut run = Run::new(seed);
+    let began = run.world.now();
     run.start_broker();
     run.run_alone("the first topics", topics::make_ours);
     run.start_clients();
@@ -79,6 +81,7 @@ pub fn run(seed: u64) -> Outcome {
     );
     let mut outcome = run.shared.outcome.borrow().clone();
     outcome.packets_lost = run.world.packets_lost();
+    outcome.simulated_ms = run.world.now().since(began) / 1_000_000;
     outcome.trace = run.world.trace();
     outcome
 }
@@ -102,6 +105,7 @@ impl Run {
             ended: Rc::default(),
             no_directory: Arc::default(),
             follower: None,
+            has_moves: movers::are_in(seed),
             has_power_cuts: random.one_in(2),
             random,
         }
@@ -114,7 +118,7 @@ impl Run {
         let settings = [
             ("weir.shards.as.brokers", as_brokers),
             ("listeners", "PLAINTEXT://10.0.0.1:9092"),
-            ("log.dirs", "/data"),
+            ("log.dirs", movers::log_dirs(self.has_moves)),
             ("log.segment.bytes", "1048576"),
             ("weir.tail.cache.bytes", "1048576"),
             ("offsets.topic.num.partitions", "2"),
@@ -198,7 +202,13 @@ impl Run {
             counts.senders.set(counts.senders.get() + 6 + usize::from(number == 0));
             counts.workers.set(counts.workers.get() + 2);
             counts.others.set(counts.others.get() + 8);
-            self.world.start(machine, move || run_clients(shared, groups, number as u64, acks));
+            let moves = self.has_moves && number == 0;
+            self.world.start(machine, async move || {
+                if moves {
+                    spawn(movers::move_on(Rc::clone(&shared), ADDRESS));
+                }
+                run_clients(shared, groups, number as u64, acks).await;
+            });
         }
     }
 

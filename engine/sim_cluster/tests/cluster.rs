@@ -15,7 +15,7 @@ fn cluster_guarantees_hold() {
         assert!(total.packets_lost > 5_000 && total.refused_for_now > 500, "{total:?}");
         assert!(total.joins > 150 && total.commits > 1_000, "{total:?}");
         assert!(total.shared > 1_000 && total.assigned > 200, "{total:?}");
-        assert!(total.copied > 5, "{total:?}");
+        assert!(total.copied > 5 && total.moved > 10, "{total:?}");
         assert!(total.topics_made > 150 && total.topics_deleted > 60, "{total:?}");
     }
 }

@@ -7,7 +7,10 @@ use sim_cluster::{Outcome, run_quorum};
 fn quorum_guarantees_hold() {
     let (total, enough) = run_seeds("quorum", 20, run_quorum, Outcome::add);
     if enough {
-        assert!(total.acknowledged > 1_000 && total.polled > 2_000, "{total:?}");
+        assert!(
+            total.acknowledged > 1_000 && total.polled > 2_000 && total.moved > 20,
+            "{total:?}"
+        );
         assert!(total.kills > 30 && total.power_cuts > 20 && total.stops > 10, "{total:?}");
     }
 }

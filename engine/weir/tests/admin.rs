@@ -237,3 +237,43 @@ fn a_node_alone_is_a_cluster_of_one_that_lacks_nothing() {
     done(&broker, "cluster reassign cancel");
     assert!(refused(&broker, "cluster reassign execute /nowhere").contains("cannot read /nowhere"));
 }
+
+#[test]
+fn a_disk_is_emptied_while_a_producer_goes_on() {
+    let disks = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let [old, new] = ["old", "new"].map(|name| disks.path().join(name).display().to_string());
+    let dirs = |dirs: &str| format!("--override=log.dirs={dirs}");
+    let mut broker = Broker::start(&[&dirs(&old)]);
+    done(&broker, "topic create t --partitions 3 --config segment.bytes=1048576");
+    for _ in 0..10 {
+        assert_eq!(broker.client().produce("t", -1, &batch(1, 400_000)).unwrap().0, 0);
+    }
+    let both = dirs(&format!("{old},{new}"));
+    broker.kill_and_start_with(&[&both, "--replica.alter.log.dirs.io.max.bytes.per.second=1"]);
+    let each = |broker: &Broker, what: &str| {
+        let rows = json(broker, "cluster directories");
+        [0, 1].map(|dir| rows[dir][what].as_u64().unwrap())
+    };
+    assert!(refused(&broker, "cluster move 1 /nowhere --topic t").contains(&new));
+    assert!(refused(&broker, &format!("cluster move 1 {new} --topic u")).contains("no such"));
+    // It is held back, given up, and begun again just before a kill.
+    for (to, coming) in [(&new, 1), (&old, 0), (&new, 1)] {
+        done(&broker, &format!("cluster move 1 {to} --topic t --partitions 0"));
+        assert_eq!(each(&broker, "coming"), [0, coming]);
+    }
+    broker.kill_and_start_with(&[&both]);
+    assert_eq!(each(&broker, "partitions"), [3, 0]);
+    let (mut producer, mut end) = (broker.client(), 10);
+    std::thread::scope(|scope| {
+        let moves =
+            scope.spawn(|| done(&broker, &format!("cluster move 1 {new} --from {old} --wait")));
+        while !moves.is_finished() {
+            let acks = if end % 3 == 0 { -1 } else { 1 };
+            assert_eq!(producer.produce("t", acks, &batch(1, 100)), Some((0, end)));
+            end += 1;
+        }
+    });
+    broker.kill_and_start_with(&[&dirs(&new)]);
+    let (found, error) = common::fetch_all(&mut broker.client(), 0, 0);
+    assert_eq!((found.len() as i64, error), (end, model::ErrorCode::None));
+}

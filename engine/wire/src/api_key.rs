@@ -82,6 +82,7 @@ apis! { served {
     DeleteAcls = 31, 1, 1..=3, 2;
     DescribeConfigs = 32, 1, 1..=4, 4;
     AlterConfigs = 33, 0, 0..=2, 2;
+    AlterReplicaLogDirs = 34, 1, 1..=2, 2;
     DescribeLogDirs = 35, 1, 1..=4, 2;
     SaslAuthenticate = 36, 0, 0..=2, 2;
     CreatePartitions = 37, 0, 0..=3, 2;

@@ -809,6 +809,8 @@ mod tests {
         agrees::<AlterConfigsResponse, theirs::AlterConfigsResponse>(0..=2);
         agrees::<IncrementalAlterConfigsRequest, theirs::IncrementalAlterConfigsRequest>(0..=1);
         agrees::<IncrementalAlterConfigsResponse, theirs::IncrementalAlterConfigsResponse>(0..=1);
+        agrees::<AlterReplicaLogDirsRequest, theirs::AlterReplicaLogDirsRequest>(1..=2);
+        agrees::<AlterReplicaLogDirsResponse, theirs::AlterReplicaLogDirsResponse>(1..=2);
         agrees::<DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(1..=4);
         agrees::<DescribeLogDirsResponse, theirs::DescribeLogDirsResponse>(1..=4);
         agrees::<ElectLeadersRequest, theirs::ElectLeadersRequest>(0..=2);

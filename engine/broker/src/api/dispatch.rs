@@ -78,6 +78,9 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
             answer!(configs::incremental_alter_configs(topics, request))
         }
         ApiKey::DescribeLogDirs => answer!(cluster::describe_log_dirs(partitions, request, size)),
+        ApiKey::AlterReplicaLogDirs => {
+            answer!(cluster::alter_replica_log_dirs(partitions, request, size))
+        }
         ApiKey::ElectLeaders => answer!(topics::elect_leaders(topics, request, size)),
         ApiKey::AlterPartitionReassignments => {
             answer!(topics::alter_partition_reassignments(topics, request))

@@ -7,10 +7,12 @@ use crate::coordinators::groups::{self, partition_for_group};
 use crate::coordinators::share_coordinator;
 use crate::coordinators::state_log::{self, Here, partition_for};
 use crate::coordinators::transactions::{self, Target, TransactionLog};
+use crate::copying::mover;
 use crate::metadata::topics;
 use crate::network::answer::{self, Outcome};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, Writer};
+use crate::shard::moves::Stored;
 use crate::shard::node::Node;
 use crate::shard::proofs::Proofs;
 use crate::shard::shard::Shard;
@@ -196,13 +198,18 @@ impl<'a> Partitions<'a> {
         self.0.call(self.0.owner_of(id), on_owner).await
     }
 
-    /// What each that this broker speaks for takes on the disk: directory, partition, bytes.
-    pub(crate) async fn sizes(self) -> Vec<(usize, TopicPartition, u64)> {
+    /// What each that this broker speaks for takes on the disks.
+    pub(crate) async fn sizes(self) -> Vec<Stored> {
         let mut sizes = Vec::new();
         for to in self.0.node.spoken_for(self.0.id()) {
             sizes.extend(self.0.call(to, |owner| async move { owner.sizes() }).await);
         }
         sizes
+    }
+
+    /// As `mover::want`.
+    pub(crate) async fn want_in(self, id: TopicPartition, dir: usize) -> Result<(), ErrorCode> {
+        self.0.call(self.0.owner_of(id), async move |owner| mover::want(&owner, id, dir)).await
     }
 
     /// Ends a transaction in these partitions, as an operator asks; or the coordinator, if that may be another broker.

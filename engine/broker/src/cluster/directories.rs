@@ -30,7 +30,7 @@ pub(super) fn are_known(image: &MetadataImage) -> bool {
 /// Tells it whenever the metadata has it differently, for ever.
 pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
     loop {
-        let image = shard.image();
+        let (image, moves) = (shard.image(), shard.moves.done.get());
         let moved = moved(&shard, &image);
         if !moved.is_empty()
             && let Err(why) = tell(&shard, moved).await
@@ -42,7 +42,9 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
             timer::sleep(RETRY).await;
             continue;
         }
-        let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
+        let is_new = || {
+            (!Arc::ptr_eq(&image, &shard.image()) || moves != shard.moves.done.get()).then_some(())
+        };
         shard.membership.changed.until(is_new).await;
     }
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod committed;
 pub(crate) mod copier;
+pub(crate) mod mover;
 pub(crate) mod renewal;
 mod session;
 pub(crate) mod source;

@@ -14,6 +14,8 @@ pub(crate) struct Throttles {
     pub(crate) sent: Throttle,
     /// Of what it copies from leaders.
     pub(crate) taken: Throttle,
+    /// Of what it copies between its directories.
+    pub(crate) moved: Throttle,
 }
 
 /// It may run ahead of its rate by as much as that takes: who copies asks again only now and then.
@@ -38,7 +40,7 @@ impl Throttles {
 }
 
 impl Throttle {
-    fn set(&self, bytes_per_s: Option<u64>) {
+    pub(super) fn set(&self, bytes_per_s: Option<u64>) {
         let before = self.bytes_per_s.swap(bytes_per_s.unwrap_or(0), Ordering::Relaxed);
         if before != bytes_per_s.unwrap_or(0) {
             self.free_at.store(0, Ordering::Relaxed);

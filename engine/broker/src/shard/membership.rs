@@ -45,7 +45,11 @@ impl Membership {
     pub(crate) fn begin_with(&self, noted: &[HighWatermarks]) {
         let mut committed = self.committed.borrow_mut();
         for (number, noted) in noted.iter().enumerate() {
-            committed.extend(noted.iter().map(|(id, offset)| (*id, (number, *offset))));
+            for (id, offset) in noted {
+                // Of one that has moved two may speak, and it may have been cut since.
+                let known = committed.entry(*id).or_insert((number, *offset));
+                known.1 = known.1.min(*offset);
+            }
         }
         *self.noted.borrow_mut() = noted.to_vec();
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod catalogue;
 pub(crate) mod membership;
+pub(crate) mod moves;
 pub(crate) mod node;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;

@@ -16,6 +16,7 @@ use crate::partitions::proposed::Proposed;
 use crate::partitions::replicated::Change;
 use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
+use crate::shard::moves::{Moves, Stored};
 use crate::shard::node::Node;
 use crate::shard::placement::shard_of;
 use crate::shard::producer_ids::ProducerIds;
@@ -160,6 +161,7 @@ pub(crate) struct Shard {
     spare_rewriters: RefCell<Vec<BatchRewriter>>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) membership: Membership,
+    pub(crate) moves: Moves,
     /// Calls to shards whose outputs are awaited.
     calls: Answers<Box<dyn Any>>,
 }
@@ -223,6 +225,7 @@ impl Shard {
             spare_rewriters: RefCell::default(),
             producer_ids: ProducerIds::default(),
             membership: Membership::default(),
+            moves: Moves::default(),
             calls: Answers::default(),
             node,
             mailbox,
@@ -288,12 +291,10 @@ impl Shard {
         self.hosted.borrow_mut()
     }
 
-    /// What each partition of this shard takes on the disk: directory, partition, bytes.
-    pub(crate) fn sizes(&self) -> Vec<(usize, TopicPartition, u64)> {
-        let size = |hosted: &Rc<HostedPartition>| {
-            (self.logs.number_of(&hosted.log), hosted.id, hosted.log.size_bytes())
-        };
-        self.hosted.borrow().values().map(size).collect()
+    /// What each partition of this shard takes on the disks.
+    pub(crate) fn sizes(&self) -> Vec<Stored> {
+        let stored = |log: Rc<Log>| self.moves.stored(self.logs.number_of(&log), &log);
+        self.all_logs().into_iter().flat_map(stored).collect()
     }
 
     /// What follows from a partition of this shard, if it is of that kind.

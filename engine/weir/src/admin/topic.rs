@@ -229,7 +229,7 @@ pub(super) async fn sizes_by_broker(
         let DescribeLogDirsResponse { results, .. } = told;
         let sizes: &mut BTreeMap<Partition, i64> = found.entry(node.id).or_default();
         for topic in results.into_iter().flat_map(|dir| dir.topics) {
-            for partition in topic.partitions {
+            for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
                 let key = (topic.name.clone(), partition.partition_index);
                 *sizes.entry(key).or_default() += partition.partition_size;
             }

@@ -1,5 +1,6 @@
 //! The messages of administration beyond topics: settings, disks, producers, transactions, leaders.
 
+use super::transactions::TopicErrors;
 use crate::message::{Message, TaggedFields};
 use crate::primitives::{Field, Reader, Version};
 use crate::{ApiKey, WireError};
@@ -80,6 +81,26 @@ message! {
     DescribableLogDirTopic {
         topic: String = String::new(), _,
         partitions: Vec<i32> = Vec::new(), _,
+    }
+}
+message! {
+    /// A directory, and what is to be in it.
+    AlterReplicaLogDir {
+        path: String = String::new(), _,
+        topics: Vec<DescribableLogDirTopic> = Vec::new(), _,
+    }
+}
+message! {
+    /// Moves between the directories of the broker that is asked (KIP-113).
+    AlterReplicaLogDirsRequest of AlterReplicaLogDirs {
+        dirs: Vec<AlterReplicaLogDir> = Vec::new(), _,
+    }
+}
+message! {
+    /// Which moves are begun.
+    AlterReplicaLogDirsResponse of AlterReplicaLogDirs {
+        throttle_time_ms: i32 = 0, _,
+        results: Vec<TopicErrors> = Vec::new(), _,
     }
 }
 message! {

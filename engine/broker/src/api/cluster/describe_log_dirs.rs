@@ -3,6 +3,7 @@
 use crate::api::rooms::Partitions;
 use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::moves::Stored;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
@@ -33,13 +34,14 @@ pub(crate) async fn handle(
     let mut results = Vec::new();
     for (number, dir) in held.node().dirs.iter().enumerate() {
         let mut topics: BTreeMap<&str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for (_, id, bytes) in sizes.iter().filter(|(dir, ..)| *dir == number) {
+        for Stored { id, bytes, lacks, .. } in sizes.iter().filter(|one| one.dir == number) {
             let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
             if wanted(&topic.name, id.partition.0) {
                 let partition = DescribeLogDirsPartition {
                     partition_index: id.partition.0,
                     partition_size: *bytes as i64,
-                    ..Default::default()
+                    offset_lag: lacks.unwrap_or(0),
+                    is_future_key: lacks.is_some(),
                 };
                 size.add(30).await?;
                 topics.entry(&topic.name).or_default().push(partition);
@@ -63,6 +65,7 @@ pub(crate) async fn handle(
     Ok(DescribeLogDirsResponse { results, ..Default::default() })
 }
 
-fn absolute(path: &std::path::Path) -> String {
+/// What clients call a directory.
+pub(super) fn absolute(path: &std::path::Path) -> String {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }

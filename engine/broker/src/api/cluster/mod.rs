@@ -1,6 +1,7 @@
 //! The broker itself: versions, features, directories, quorum.
 
 pub(crate) mod add_raft_voter;
+pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
 pub(crate) mod describe_cluster;
 pub(crate) mod describe_log_dirs;

@@ -2,6 +2,7 @@
 
 mod balance;
 mod controllers;
+mod directories;
 mod elections;
 mod known;
 mod reassign;
@@ -53,6 +54,10 @@ pub(crate) enum Verb {
     /// Move partitions to other brokers
     #[command(subcommand)]
     Reassign(reassign::Verb),
+    /// The data directories of each broker: what is in them, what is on its way there, and how much is free
+    Directories,
+    /// Move partitions to another data directory of their broker, while clients go on
+    Move(directories::Move),
     /// Whether a node may be restarted now: nothing loses a second copy, and the controllers stay a majority. Fails if not
     RestartCheck {
         /// Its node.id
@@ -98,6 +103,8 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Partitions { topics, only } => partitions(cluster, topics, only, format).await,
         Verb::Balance(asked) => balance::run(cluster, asked).await,
         Verb::Reassign(verb) => reassign::run(cluster, verb, format).await,
+        Verb::Directories => directories::list(cluster, format).await,
+        Verb::Move(asked) => asked.run(cluster).await,
         Verb::RestartCheck { node, wait } => restart::check(cluster, node, wait, format).await,
         Verb::Unregister { broker } => unregister(cluster, broker).await,
         Verb::ElectLeaders { topics, unclean } => elections::elect(cluster, topics, unclean).await,

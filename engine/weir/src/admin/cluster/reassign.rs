@@ -136,6 +136,11 @@ fn parse(text: &str) -> Result<Vec<Placed>, String> {
         if replicas.is_empty() || different.len() < replicas.len() {
             return Err(format!("{topic}-{partition} needs replicas, each on another broker"));
         }
+        if one["log_dirs"].as_array().into_iter().flatten().any(|dir| dir != "any") {
+            return Err(format!(
+                "{topic}-{partition} names directories: leave them out, and use weir cluster move afterwards"
+            ));
+        }
         if !seen.insert((topic.to_owned(), partition)) {
             return Err(format!("{topic}-{partition} is in it twice"));
         }
@@ -436,6 +441,7 @@ mod tests {
         assert!(one(&format!("{whole},{whole}")).unwrap_err().contains("twice"));
         for wrong in [
             r#"{"topic":"t","partition":0}"#,
+            r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":["/b"]}"#,
             r#"{"topic":"t","partition":0,"replicas":[1,"2"]}"#,
             r#"{"topic":"t","partition":0,"replicas":[1,1]}"#,
             r#"{"topic":"t","partition":0,"replicas":[]}"#,
