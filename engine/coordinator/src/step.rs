@@ -44,6 +44,11 @@ pub trait Topics {
         Vec::new()
     }
 
+    /// Says of each name whether who asks may know of that topic; `None`: of all.
+    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+        None
+    }
+
     /// Whether there is such a partition.
     fn has(&self, name: &str, partition: i32) -> bool {
         self.find(name).is_some_and(|(_, count)| (0..count).contains(&partition))

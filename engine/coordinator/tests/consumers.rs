@@ -702,3 +702,68 @@ fn who_changes_its_instance_id_leaves_none_behind() {
     assert_eq!(room.ask(&leaves).error_code, 0);
     assert_eq!(room.ask(&joining("b", Some("i"))).error_code, 0);
 }
+
+/// The topics, to somebody who may not know of all.
+struct InSight<'a>(&'a Topics, &'a dyn Fn(&str) -> bool);
+
+impl coordinator::Topics for InSight<'_> {
+    fn find(&self, name: &str) -> Option<(TopicId, i32)> {
+        self.0.find(name)
+    }
+
+    fn name_of(&self, id: TopicId) -> Option<&str> {
+        self.0.name_of(id)
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        self.0.names()
+    }
+
+    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+        Some(self.1)
+    }
+}
+
+#[test]
+fn a_pattern_gives_each_member_only_what_it_may_see() {
+    let mut room = Room::new(BOTH_WAYS);
+    let mut members = ["one", "two"].map(|id| ConsumerGroupHeartbeatRequest {
+        subscribed_topic_names: None,
+        subscribed_topic_regex: Some(".*".to_owned()),
+        ..joining(id, None)
+    });
+    // The group's epoch, and how many partitions of the secret each has.
+    let mut settle = |room: &mut Room, may: [bool; 2]| {
+        let mut has = [0; 2];
+        for at in [0, 1].repeat(6) {
+            let sees = |name: &str| name != "secret" || may[at];
+            let (now, topics, asked) = (room.now(), InSight(&room.topics, &sees), &mut members[at]);
+            let told =
+                room.coordinator.consumer_heartbeat(now, 1, asked, &Client::default(), &topics);
+            let owned = told.assignment.unwrap().topic_partitions;
+            has[at] = owned
+                .iter()
+                .filter(|one| one.topic_id == topic_id(2))
+                .map(|one| one.partitions.len())
+                .sum();
+            assert!(may[at] || has[at] == 0);
+            (asked.member_epoch, asked.topic_partitions) = (told.member_epoch, Some(owned));
+            room.take();
+        }
+        (members[0].member_epoch, has)
+    };
+    let (epoch, _) = settle(&mut room, [false, false]);
+    room.topics.insert("secret".to_owned(), (topic_id(2), 2));
+    room.coordinator.on_topics(&room.topics.clone());
+    assert_eq!(settle(&mut room, [false, false]), (epoch + 1, [0, 0]));
+    room.restart();
+    assert_eq!(settle(&mut room, [false, false]), (epoch + 1, [0, 0]));
+    room.wait(10_000);
+    assert_eq!(settle(&mut room, [false, true]).1, [0, 2]);
+    room.wait(10_000);
+    assert_eq!(settle(&mut room, [false, false]).1, [0, 0]);
+    room.restart();
+    let settled = settle(&mut room, [true, false]);
+    room.wait(10_000);
+    assert_eq!(settle(&mut room, [true, false]), (settled.0, [2, 0]));
+}

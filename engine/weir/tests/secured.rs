@@ -332,6 +332,16 @@ fn no_side_way_leads_to_a_topic_that_is_denied() {
         StreamsGroupHeartbeatRequest { group_id: "s".to_owned(), topology, ..Default::default() };
     let answer: StreamsGroupHeartbeatResponse = client.ask(&asked, 0);
     assert_eq!(answer.error_code, denied);
+    let asked = ConsumerGroupHeartbeatRequest {
+        group_id: "c".to_owned(),
+        member_id: "m".to_owned(),
+        rebalance_timeout_ms: Some(1000),
+        subscribed_topic_regex: Some("t.*".to_owned()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let answer: ConsumerGroupHeartbeatResponse = client.ask(&asked, 1);
+    assert_eq!(answer.assignment.unwrap().topic_partitions, []);
 
     // Nor does a setting that was forgotten.
     let _ = (broker.child.kill(), broker.child.wait());

@@ -97,36 +97,43 @@ impl Machine for GroupCoordinator {
 }
 
 /// The topics that a shard sees, as coordinators ask for them.
-pub(crate) struct KnownTopics(pub(crate) Arc<MetadataImage>);
+pub(crate) struct KnownTopics<'a> {
+    pub(crate) image: Arc<MetadataImage>,
+    pub(crate) sight: Option<&'a dyn Fn(&str) -> bool>,
+}
 
-impl Topics for KnownTopics {
+impl Topics for KnownTopics<'_> {
+    fn sight(&self) -> Option<&dyn Fn(&str) -> bool> {
+        self.sight
+    }
+
     fn find(&self, name: &str) -> Option<(TopicId, i32)> {
-        self.0.topic(name).map(|topic| (topic.id, topic.count()))
+        self.image.topic(name).map(|topic| (topic.id, topic.count()))
     }
 
     fn name_of(&self, id: TopicId) -> Option<&str> {
-        self.0.by_id.get(&id).map(|topic| &*topic.name)
+        self.image.by_id.get(&id).map(|topic| &*topic.name)
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(self.0.by_name.keys().map(|name| &**name))
+        Box::new(self.image.by_name.keys().map(|name| &**name))
     }
 
     fn racks_of(&self, topic: TopicId, partition: i32) -> Vec<&str> {
-        let placed = self.0.by_id.get(&topic).and_then(|topic| topic.placed(partition));
+        let placed = self.image.by_id.get(&topic).and_then(|topic| topic.placed(partition));
         let replicas = placed.into_iter().flat_map(|placed| placed.replicas.iter());
-        replicas.filter_map(|id| self.0.brokers.get(id)?.rack.as_deref()).collect()
+        replicas.filter_map(|id| self.image.brokers.get(id)?.rack.as_deref()).collect()
     }
 
     fn set_on_group(&self, group: &str, setting: &str) -> Option<i64> {
-        self.0.on_group(group).get(setting)?.parse().ok()
+        self.image.on_group(group).get(setting)?.parse().ok()
     }
 }
 
 impl Here<'_> {
     /// Which topics there are, as coordinators ask for them.
-    pub(crate) fn topics(self) -> KnownTopics {
-        KnownTopics(self.image())
+    pub(crate) fn topics(self) -> KnownTopics<'static> {
+        KnownTopics { image: self.image(), sight: None }
     }
 }
 

@@ -269,20 +269,23 @@ impl ConsumerGroup {
     ) -> Vec<String> {
         let mut counts = BTreeMap::new();
         // Members mostly want the same: each wish is looked up once.
-        let mut known: BTreeMap<(&BTreeSet<String>, &str), usize> = BTreeMap::new();
+        let mut known = BTreeMap::new();
         let (mut wishes, mut members) = (Vec::new(), Vec::new());
         for (member_id, member) in &self.members {
             let metadata = &member.metadata;
-            let wish = *known.entry((&metadata.topics, &metadata.pattern)).or_insert_with(|| {
-                let mut names = metadata.topics.clone();
-                if !metadata.pattern.is_empty() {
-                    names.extend(patterns.topics_of(&metadata.pattern, topics).iter().cloned());
-                }
-                let found: Vec<_> = names.iter().filter_map(|name| topics.find(name)).collect();
-                wishes.push(found.iter().map(|(id, _)| *id).collect());
-                counts.extend(found);
-                wishes.len() - 1
-            });
+            let wish = *known
+                .entry((&metadata.topics, &metadata.pattern, &member.unseen))
+                .or_insert_with(|| {
+                    let mut names = metadata.topics.clone();
+                    if !metadata.pattern.is_empty() {
+                        let matched = patterns.topics_of(&metadata.pattern, topics);
+                        names.extend(matched.difference(&member.unseen).cloned());
+                    }
+                    let found: Vec<_> = names.iter().filter_map(|name| topics.find(name)).collect();
+                    wishes.push(found.iter().map(|(id, _)| *id).collect());
+                    counts.extend(found);
+                    wishes.len() - 1
+                });
             members.push(Subscriber {
                 member_id,
                 instance_id: metadata.instance_id.as_deref(),

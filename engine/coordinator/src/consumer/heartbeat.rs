@@ -336,6 +336,9 @@ impl GroupCoordinator {
                 group.bump(id, effects);
             }
         }
+        if group.look_at_rights(now, &member_id, patterns, topics) {
+            group.bump(id, effects);
+        }
         group.renew_target(id, config.assignors[0], (patterns, topics), effects);
         let owned = owned_in(asked);
         let is_other =

@@ -3,6 +3,7 @@
 use super::partitions::{Held, Partitions, has, meets};
 use model::TopicId;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// What a member said of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,6 +87,10 @@ pub(crate) struct Member {
     /// Until when it must have done its next step, if one is awaited: given up partitions; of the classic protocol:
     /// joined again, or asked for its assignment.
     pub(crate) step_by: Option<u64>,
+    /// Topics that its pattern matches, and that it may not know of. Not stored: its next heartbeat finds them again.
+    pub(crate) unseen: Arc<BTreeSet<String>>,
+    /// In which epoch of the group, and when, its own rights said so.
+    pub(crate) looked: Option<(i32, u64)>,
 }
 
 /// What a member is led to.

@@ -21,3 +21,4 @@ pub(crate) mod patterns;
 mod racks;
 pub(crate) mod records;
 pub(crate) mod refused;
+mod unseen;

@@ -1,6 +1,7 @@
 //! ConsumerGroupHeartbeat 0-1 (KIP-848): v1 regular expressions, and members choose their own ids (KIP-1082).
 
 use crate::api::rooms::Groups;
+use crate::coordinators::groups::KnownTopics;
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
@@ -23,7 +24,11 @@ pub(crate) async fn handle(
     }
     let (client, version, group) = (request.client(), request.version, asked.group_id.clone());
     let step = groups.step(&group, move |here, coordinator, now| {
-        coordinator.consumer_heartbeat(now, version, &asked, &client, &here.topics())
+        let may_see: &dyn Fn(&str) -> bool =
+            &|name| rights.topic(Operation::Describe, name).is_ok();
+        let topics =
+            KnownTopics { image: here.image(), sight: rights.are_bounded().then_some(may_see) };
+        coordinator.consumer_heartbeat(now, version, &asked, &client, &topics)
     });
     let response = step.await.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {
         error_code: error.code(),
