@@ -46,7 +46,7 @@ pub struct State {
     pub(crate) controllers: BTreeMap<i32, RegisterControllerRecord>,
     /// Who may log in, and do what.
     pub secured: Secured,
-    /// What other controllers have written of quotas and tokens, in order.
+    /// What other controllers have written of tokens, in order.
     others: Vec<(u32, Vec<u8>)>,
     begun: Begun,
 }
@@ -116,6 +116,7 @@ impl State {
             R::NoOpRecord(_) => {}
             R::AccessControlEntryRecord(_)
             | R::RemoveAccessControlEntryRecord(_)
+            | R::ClientQuotaRecord(_)
             | R::UserScramCredentialRecord(_)
             | R::RemoveUserScramCredentialRecord(_) => return self.secured.apply(&record),
             R::Other(kind, body) => self.others.push((kind, body)),
@@ -310,7 +311,7 @@ mod tests {
             R::RemoveAccessControlEntryRecord(RemoveAccessControlEntryRecord {
                 id: TopicId([1; 16]),
             }),
-            R::Other(14, vec![2; 40]),
+            R::Other(10, vec![2; 40]),
         ];
         let mut state = State::default();
         records.into_iter().for_each(|record| state.apply(record).unwrap());
@@ -323,6 +324,6 @@ mod tests {
         snapshot.iter().cloned().for_each(|record| again.apply(record).unwrap());
         assert_eq!(again.records(), snapshot);
         assert_eq!(again.topics[&topic_id].partitions[&0], *partition);
-        assert_eq!((again.others, again.secured.acls.len()), (vec![(14, vec![2; 40])], 1));
+        assert_eq!((again.others, again.secured.acls.len()), (vec![(10, vec![2; 40])], 1));
     }
 }

@@ -102,6 +102,7 @@ impl Cluster {
             }
             R::AccessControlEntryRecord(_)
             | R::RemoveAccessControlEntryRecord(_)
+            | R::ClientQuotaRecord(_)
             | R::UserScramCredentialRecord(_)
             | R::RemoveUserScramCredentialRecord(_) => {
                 return Arc::make_mut(&mut self.secured).apply(&record);

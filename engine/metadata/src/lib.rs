@@ -16,6 +16,7 @@ pub mod log;
 pub mod new_topics;
 pub mod permitted;
 mod placed;
+pub mod quotas;
 pub mod secured;
 pub mod secured_changes;
 pub mod throttled;

@@ -1,6 +1,7 @@
 //! Who may log in, and who may do what, as the metadata of a cluster says it: users with what is kept of their passwords, and
 //! rules.
 
+use crate::quotas::Quotas;
 use access::acl::Acl;
 use access::acls::Acls;
 use access::scram::{Credential, Hash};
@@ -13,6 +14,8 @@ use wire::metadata_records::{AccessControlEntryRecord, MetadataRecord, UserScram
 pub struct Secured {
     /// Who may do what.
     pub acls: Acls,
+    /// And how much.
+    pub quotas: Quotas,
     /// By user and mechanism.
     pub(crate) users: BTreeMap<String, BTreeMap<Hash, Credential>>,
 }
@@ -73,6 +76,7 @@ impl Secured {
                     }
                 }
             }
+            R::ClientQuotaRecord(record) => self.quotas.apply(record),
             _ => {}
         }
         Ok(())
@@ -83,7 +87,8 @@ impl Secured {
         let users = self.users.iter().flat_map(|(name, of)| {
             of.iter().map(|(hash, credential)| user_record(name, *hash, credential))
         });
-        self.acls.iter().map(|(id, acl)| acl_record(TopicId(*id), acl)).chain(users)
+        let acls = self.acls.iter().map(|(id, acl)| acl_record(TopicId(*id), acl));
+        acls.chain(users).chain(self.quotas.records())
     }
 }
 

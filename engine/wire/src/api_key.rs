@@ -93,6 +93,7 @@ apis! { served {
     ListPartitionReassignments = 46, 0, 0..=0, 0;
     OffsetDelete = 47, 0, 0..=0, 1;
     DescribeClientQuotas = 48, 0, 0..=1, 1;
+    AlterClientQuotas = 49, 0, 0..=1, 1;
     DescribeUserScramCredentials = 50, 0, 0..=0, 0;
     AlterUserScramCredentials = 51, 0, 0..=0, 0;
     DescribeQuorum = 55, 0, 0..=2, 0;

@@ -4,6 +4,7 @@
 
 use crate::WireError;
 use crate::message::TaggedFields;
+use crate::messages::QuotaEntity;
 use crate::primitives::{Field, Reader, Version};
 use model::TopicId;
 use model::varint::put_unsigned;
@@ -70,8 +71,8 @@ macro_rules! records {
     };
 }
 
-/// Types of records that mean nothing here: delegation tokens, quotas, and the move from ZooKeeper.
-const OTHERS: &[u32] = &[10, 14, 21, 26];
+/// Types of records that mean nothing here: delegation tokens, and the move from ZooKeeper.
+const OTHERS: &[u32] = &[10, 21, 26];
 
 message! {
     /// Where a node listens.
@@ -180,6 +181,13 @@ records! {
     FeatureLevelRecord = 12, 0 {
         name: String = String::new(), _,
         feature_level: i16 = 0, _,
+    }
+    /// A quota, or its end (KIP-546); its value is the bits of a double.
+    ClientQuotaRecord = 14, 0 {
+        entity: Vec<QuotaEntity> = Vec::new(), _,
+        key: String = String::new(), _,
+        value_bits: i64 = 0, _,
+        remove: bool = false, _,
     }
     /// Producer ids below the next one are given out.
     ProducerIdsRecord = 15, 0 {
@@ -342,8 +350,8 @@ mod tests {
             Ok(MetadataRecord::NoOpRecord(NoOpRecord {}))
         );
         assert_eq!(MetadataRecord::decode(&[1, 20, 0, 0, 0]), Err(WireError::Count));
-        let other = MetadataRecord::Other(14, vec![5, 6]);
-        assert_eq!(MetadataRecord::decode(&[1, 14, 0, 5, 6]), Ok(other.clone()));
-        assert_eq!(other.encode(), [1, 14, 0, 5, 6]);
+        let other = MetadataRecord::Other(10, vec![5, 6]);
+        assert_eq!(MetadataRecord::decode(&[1, 10, 0, 5, 6]), Ok(other.clone()));
+        assert_eq!(other.encode(), [1, 10, 0, 5, 6]);
     }
 }

@@ -97,7 +97,12 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         ApiKey::DescribeAcls => answer!(security::describe_acls(topics, request, size)),
         ApiKey::CreateAcls => answer!(security::create_acls(topics, request, size)),
         ApiKey::DeleteAcls => answer!(security::delete_acls(topics, request, size)),
-        ApiKey::DescribeClientQuotas => answer!(configs::describe_client_quotas(request)),
+        ApiKey::DescribeClientQuotas => {
+            answer!(configs::describe_client_quotas(topics, request, size))
+        }
+        ApiKey::AlterClientQuotas => {
+            Outcome::Close("only Apache Kafka's controllers set quotas".into())
+        }
         ApiKey::DescribeUserScramCredentials => {
             answer!(security::describe_user_scram_credentials(topics, request, size))
         }

@@ -35,7 +35,7 @@ use runtime::budget::Budget;
 use share_partition::ShareCounts;
 use std::rc::Rc;
 use std::sync::Arc;
-use wire::api_key::Api;
+use wire::api_key::{Api, ApiKey};
 use wire::messages::{
     CreatableTopic, Message, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
@@ -78,7 +78,7 @@ impl<'a> Topics<'a> {
     pub(crate) fn versions_of(self, api: &Api) -> Option<(i16, i16)> {
         let own = (api.advertised_min, api.version_max);
         if !forward::goes_on(self.0, api.key) {
-            return Some(own);
+            return (api.key != ApiKey::AlterClientQuotas).then_some(own);
         }
         let speaks = self.0.membership.controller_speaks.borrow();
         let (lowest, highest) = speaks.get(&(api.key as i16))?;

@@ -48,6 +48,7 @@ fn changes_metadata(key: ApiKey) -> bool {
             | ApiKey::UpdateFeatures
             | ApiKey::CreateAcls
             | ApiKey::DeleteAcls
+            | ApiKey::AlterClientQuotas
             | ApiKey::AlterUserScramCredentials
     )
 }

@@ -219,6 +219,10 @@ impl Observer {
                 warning!("a setting is not taken as it is: {text}");
             }
         }
+        let has_quotas = |image: &MetadataImage| image.secured.quotas.entries().next().is_some();
+        if has_quotas(&image) && !has_quotas(&before) {
+            warning!("the cluster has quotas: this broker holds no client to them");
+        }
         let done = place(&self.shard, &image).await;
         for to in 0..self.shard.mailbox.shards() {
             let image = Arc::clone(&image);

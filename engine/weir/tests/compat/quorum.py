@@ -9,7 +9,6 @@ import atexit
 import json
 import os
 import socket
-import struct
 import subprocess
 import sys
 import time
@@ -112,17 +111,9 @@ def take_votes(nodes):
         until(f"the vote of {node} is taken", lambda: node not in voters() or weir("cluster", "remove-controller", str(node)))
 
 
-def set_quota(controller):
-    """AlterClientQuotas 1, for a user: Kafka's tools ask brokers for that, and Weir's have no quotas."""
-    text = lambda word: bytes([len(word) + 1]) + word
-    entity = b"\x02" + text(b"user") + text(b"somebody") + b"\0"
-    change = b"\x02" + text(b"producer_byte_rate") + struct.pack(">d", 1e6) + b"\0\0"
-    request = struct.pack(">hhih", 49, 1, 7, -1) + b"\0" + b"\x02" + entity + change + b"\0" + b"\0\0"
-    with socket.create_connection(("127.0.0.1", CONTROLLERS[controller]), 30) as connection:
-        connection.sendall(struct.pack(">i", len(request)) + request)
-        answer = connection.recv(4096)
-    # Length, correlation id, tags, throttle time, one entry: its error.
-    assert answer[13:16] == b"\x02\0\0", f"no quota was set: {answer}"
+def quotas(*words):
+    """Kafka's tool asks one of Weir's brokers."""
+    return java("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", ALL, "--entity-type", "clients", *words)
 
 
 for node in NODES:
@@ -145,13 +136,13 @@ active = until_voters_are(THEIRS)
 say(f"Apache Kafka's controller {active} is active, and none of Weir's votes")
 
 weir("topic", "create", "under-kafka", "--partitions", "4")
-set_quota(active)
+until("a quota", lambda: quotas("--alter", "--entity-name", "somebody", "--add-config", "producer_byte_rate=1000"))
 processes[2].kill()
 processes[2].wait()
 time.sleep(4)
 start(2)
 until("all copies after a kill", lambda: weir("cluster", "restart-check", "1"), 90)
-say("a quota was set there, which only Apache Kafka knows, and a broker killed")
+say("a quota was set there, and a broker killed")
 
 for node in NODES:
     until(f"{node} has its vote again", lambda: node in voters() or weir("cluster", "add-controller", f"127.0.0.1:{CONTROLLERS[node]}"))
@@ -166,6 +157,8 @@ time.sleep(4)
 start(3)
 until("all copies after another kill", lambda: weir("cluster", "restart-check", "1"), 90)
 
+assert "'somebody' are producer_byte_rate=1000" in quotas("--describe")
+assert "somebody" not in quotas("--describe", "--entity-default")
 writer.ends = True
 writer.join(150)
 topics = weir("topic", "list")

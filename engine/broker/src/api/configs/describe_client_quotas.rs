@@ -1,11 +1,14 @@
-//! DescribeClientQuotas 0-1 (KIP-546): v1 flexible. Nobody has any.
+//! DescribeClientQuotas 0-1 (KIP-546): v1 flexible.
 
-use crate::network::answer::read;
+use crate::api::rooms::Topics;
+use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
 use metadata::alterations::first_repeated;
 use model::ErrorCode;
 use wire::WireError;
-use wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaComponent};
+use wire::messages::{
+    DescribeClientQuotasRequest, DescribeClientQuotasResponse, QuotaComponent, QuotaEntity,
+};
 
 /// Who may have quotas, by type.
 const ENTITIES: [&str; 3] = ["user", "client-id", "ip"];
@@ -14,10 +17,23 @@ const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const SPECIFIED: i8 = 2;
 
-pub(crate) async fn handle(request: &Request) -> Result<DescribeClientQuotasResponse, WireError> {
+pub(crate) async fn handle(
+    topics: Topics<'_>,
+    request: &Request,
+    size: &mut AnswerSize,
+) -> Result<DescribeClientQuotasResponse, WireError> {
     let asked = read::<DescribeClientQuotasRequest>(request)?;
     let response = match check(&asked.components) {
-        Ok(()) => DescribeClientQuotasResponse { entries: Some(Vec::new()), ..Default::default() },
+        Ok(()) => {
+            let (image, mut entries) = (topics.image(), Vec::new());
+            for entry in image.secured.quotas.entries().filter(|one| is_meant(&asked, &one.entity))
+            {
+                let names = entry.entity.iter().flat_map(|part| &part.entity_name);
+                size.add(200 + names.map(String::len).sum::<usize>()).await?;
+                entries.push(entry);
+            }
+            DescribeClientQuotasResponse { entries: Some(entries), ..Default::default() }
+        }
         Err((error, why)) => DescribeClientQuotasResponse {
             error_code: error.code(),
             error_message: Some(why.to_owned()),
@@ -26,6 +42,16 @@ pub(crate) async fn handle(request: &Request) -> Result<DescribeClientQuotasResp
         },
     };
     Ok(response)
+}
+
+fn is_meant(asked: &DescribeClientQuotasRequest, entity: &[QuotaEntity]) -> bool {
+    let has = |wanted: &QuotaComponent| {
+        let part = entity.iter().find(|part| part.entity_type == wanted.entity_type);
+        part.is_some_and(|part| {
+            wanted.match_type == SPECIFIED || part.entity_name == wanted.matches
+        })
+    };
+    asked.components.iter().all(has) && (!asked.strict || entity.len() == asked.components.len())
 }
 
 /// Whether a filter can be one.
