@@ -642,6 +642,11 @@ fn a_leader_that_hears_no_controller_takes_nothing_that_it_alone_would_have() {
     write_until(&mut leader, ErrorCode::None, &[1]);
     cluster.kill_one(2);
     write_until(&mut leader, ErrorCode::NotLeaderOrFollower, &[1]);
+    let topics = vec![WritableTxnMarkerTopic { name: "t".to_owned(), partition_indexes: vec![0] }];
+    let markers = vec![WritableTxnMarker { producer_id: 7, topics, ..Default::default() }];
+    let told: WriteTxnMarkersResponse = leader.ask(&WriteTxnMarkersRequest { markers }, 1);
+    let error = ErrorCode::from_code(told.markers[0].topics[0].partitions[0].error_code);
+    assert_eq!(error, ErrorCode::NotLeaderOrFollower);
     cluster.nodes[2] = cluster.start_one(2);
     write_until(&mut leader, ErrorCode::None, &[1]);
 }

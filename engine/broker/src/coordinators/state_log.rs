@@ -7,7 +7,7 @@
 
 use crate::metadata::topics;
 use crate::observe::logging::{error, info, warning, warning_of};
-use crate::partitions::hosted_partition::{HostedPartition, Writer};
+use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::{Follower, Shard};
 use coordinator::{LogRecord, Now};
@@ -222,6 +222,7 @@ where
                     true => ErrorCode::NotCoordinator,
                     false => ErrorCode::CoordinatorNotAvailable,
                 })?;
+            owner.check_leads(id).map_err(|_| ErrorCode::NotCoordinator)?;
             body(Rc::clone(&owner), log).await
         })
         .await

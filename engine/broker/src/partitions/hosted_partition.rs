@@ -50,6 +50,8 @@ pub(crate) trait Host: 'static {
     fn watch_followers(&self, id: TopicPartition);
     /// A follower that is so long behind is not in sync.
     fn lag_ms_max(&self) -> u64;
+    /// As `Replication::check_leads`, of a partition as the metadata has it.
+    fn check_leads(&self, id: TopicPartition) -> Result<(), ErrorCode>;
     /// Whether consumers are sent to followers.
     fn sends_to_followers(&self) -> bool;
 }
@@ -340,6 +342,7 @@ impl HostedPartition {
         writer: Writer,
     ) -> Result<Offset, ErrorCode> {
         self.check_writable()?;
+        host.check_leads(self.id)?;
         let marker = &match writer {
             Writer::Coordinator => *marker,
             Writer::Operator => self.producers.borrow().by_operator(*marker),
