@@ -1,7 +1,7 @@
 //! Who is in sync, as leaders on this shard propose it and the controller decides (KIP-497).
 
 use crate::cluster::controllers;
-use crate::observe::logging::warning;
+use crate::observe::logging::warning_of;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::proposed::Proposed;
 use crate::shard::shard::Shard;
@@ -78,7 +78,7 @@ pub(super) async fn propose_for_ever(shard: Rc<Shard>) {
                 }
             }
             Err(why) => {
-                warning!("the controller is asked again who is in sync: {why}");
+                warning_of!(None, "the controller is asked again who is in sync: {why}");
                 connection = None;
                 controllers::forget(&shard);
                 timer::sleep(RETRY).await;
