@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use storage::tools::repair::GivenUp;
 
+const SERVERS: &str = "controller.quorum.bootstrap.servers";
+
 fn command() -> Command {
     let completion = Command::new("completion")
         .about("Print a script that completes weir's commands in a shell")
@@ -49,6 +51,12 @@ fn serve_command() -> Command {
                 "A setting by its name, as Kafka's scripts take it: also one of a single listener, as \
                  listener.name.EXTERNAL.ssl.client.auth=required",
             ),
+    );
+    serve = serve.arg(
+        Arg::new("join").long("join").value_name("HOST:PORT").conflicts_with(SERVERS).help(
+            "Join the cluster of the controller that listens there, with a --node.id that nobody has: as a broker, or \
+             with --process.roles broker,controller also as a controller that asks for a vote",
+        ),
     );
     for setting in SETTINGS {
         let help = if setting.default.is_empty() {
@@ -256,5 +264,25 @@ fn config_of(serve: &ArgMatches) -> Result<Config, String> {
             text.split_once('=').ok_or_else(|| format!("--override {text:?} is not NAME=VALUE"))?;
         pairs.push((name.trim().to_owned(), value.to_owned()));
     }
+    if let Some(controller) = serve.get_one::<String>("join") {
+        pairs = joining(controller, pairs)?;
+    }
     Config::from_pairs(pairs)
+}
+
+/// What `--join` stands for.
+fn joining(controller: &str, set: Vec<(String, String)>) -> Result<Vec<(String, String)>, String> {
+    let is_set = |wanted: &str| set.iter().any(|(name, _)| name == wanted);
+    if !is_set("node.id") {
+        return Err("--join needs --node.id, one that no node of the cluster has".to_owned());
+    }
+    if is_set("controller.quorum.voters") {
+        return Err(
+            "--join and controller.quorum.voters both name controllers: leave one out".to_owned()
+        );
+    }
+    let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+    let unless_set =
+        [pair("process.roles", "broker"), pair("controller.quorum.auto.join.enable", "true")];
+    Ok(unless_set.into_iter().chain(set).chain([pair(SERVERS, controller)]).collect())
 }

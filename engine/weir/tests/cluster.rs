@@ -688,3 +688,56 @@ fn an_idle_partition_is_copied_as_soon_as_it_has_a_record() {
         assert!((0..20).any(is_acknowledged), "round {round}");
     }
 }
+
+/// A program of which it is read what it says; dropping it is kill -9.
+struct Heard(Child, std::sync::mpsc::Receiver<String>);
+
+impl Heard {
+    fn start(args: &[&str]) -> Self {
+        let mut child = weir(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let (lines, (to, from)) =
+            (BufReader::new(child.stderr.take().unwrap()).lines(), std::sync::mpsc::channel());
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| to.send(line)));
+        Self(child, from)
+    }
+
+    fn until_it_says(self, wanted: &str) -> Self {
+        let (until, mut said) = (Instant::now() + PATIENCE, String::new());
+        while !said.contains(wanted) {
+            let line = self.1.recv_timeout(until.saturating_duration_since(Instant::now()));
+            said += &line.unwrap_or_else(|_| panic!("{wanted:?} is not in {said}"));
+        }
+        self
+    }
+}
+
+impl Drop for Heard {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+#[test]
+fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
+    let mut clusters = [Cluster::new(), Cluster::new()];
+    for cluster in &mut clusters {
+        let mut alone = cluster.command_with(0, &cluster.controllers[..1]);
+        cluster.nodes.push(alone.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        cluster.until_voters_are(&[1]);
+    }
+    let [ours, other] = &clusters;
+    let join = |port: u16, id: i32| {
+        let (join, node) = (format!("--join=127.0.0.1:{port}"), format!("--node.id={id}"));
+        let data = format!("--log.dirs={}/joins-{id}", ours.dir.path().display());
+        Heard::start(&[&join, &node, &data, "--listeners=127.0.0.1:0", "--weir.shards=1"])
+    };
+    Heard::start(&["--join=127.0.0.1:1"]).until_it_says("needs --node.id");
+    join(ours.brokers[0], 3).until_it_says("is no controller");
+    join(ours.controllers[0], 1).until_it_says("choose another id");
+    let joined = join(ours.controllers[0], 2).until_it_says(" serves 127");
+    let forget = UnregisterBrokerRequest { broker_id: 2 };
+    let told: UnregisterBrokerResponse = ours.until(|client| Some(client.ask(&forget, 0)));
+    assert_eq!(told.error_code, 0);
+    joined.until_it_says("is not this program any more").0.wait().unwrap();
+    join(other.controllers[0], 2).until_it_says("belongs to a member of cluster");
+}
