@@ -125,7 +125,7 @@ fn measured(disk: &Disk, settings: &[&str], acks: &str) -> Result<String, String
         for latency in ["produce", "end_to_end"] {
             for percentile in ["p50_ms", "p99_ms", "p99.9_ms"] {
                 let value = number(&result, &format!("/latency/{latency}/{percentile}"))?;
-                told.push_str(&format!("{value:8.2}"));
+                told.push_str(&format!(" {value:8.2}"));
             }
         }
         Ok(())
@@ -147,6 +147,8 @@ impl Disk {
         file.and_then(|()| std::fs::create_dir_all(&dir)).map_err(|error| error.to_string())?;
         let made = works("mkfs.ext4", &["-q", &text(&image)])
             && works("mount", &["-o", "loop", &text(&image), &text(&dir)]);
+        // Else each byte is copied once more, into the page cache, and the device is slower than the load.
+        works("sh", &["-c", "losetup --direct-io=on $(findmnt -no SOURCE \"$0\")", &text(&dir)]);
         if made { Ok(Self { dir }) } else { Err("no loop device can be mounted: be root".into()) }
     }
 

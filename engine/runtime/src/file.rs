@@ -11,6 +11,18 @@ use std::io;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::LazyLock;
+
+/// Of files that are made.
+const MODE: u32 = 0o640;
+
+/// Asked, not tried: an operation that the kernel does not know ends the submission of those behind it.
+static RINGS_TRUNCATE: LazyLock<bool> = LazyLock::new(|| {
+    let mut probe = io_uring::Probe::new();
+    let asked =
+        io_uring::IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
+    asked.is_ok() && probe.is_supported(io_uring::opcode::Ftruncate::CODE)
+});
 
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
@@ -36,7 +48,7 @@ impl File {
         flags |= if options.write { libc::O_RDWR } else { libc::O_RDONLY };
         flags |= if options.create { libc::O_CREAT } else { 0 };
         // SAFETY: `name` is a terminated string that outlives the calls.
-        let open = |flags| unsafe { libc::open(name.as_ptr(), flags, 0o640) };
+        let open = |flags| unsafe { libc::open(name.as_ptr(), flags, MODE) };
         if options.direct {
             let fd = open(flags | libc::O_DIRECT);
             if fd >= 0 {
@@ -48,6 +60,39 @@ impl File {
             return Err(io::Error::last_os_error());
         }
         Ok(Self { fd, direct: false, simulated: false })
+    }
+
+    /// Opens `path` to be written, and makes it if it is not there. A disk that stalls holds up only the caller.
+    ///
+    /// # Errors
+    /// As open(2).
+    pub async fn create(path: &Path, direct: bool) -> io::Result<Self> {
+        Self::create_with(path, direct, 0).await
+    }
+
+    /// The same, empty and in the page cache.
+    pub(crate) async fn create_empty(path: &Path) -> io::Result<Self> {
+        let file = Self::create_with(path, false, libc::O_TRUNC).await?;
+        if file.simulated {
+            file.set_len(0)?;
+        }
+        Ok(file)
+    }
+
+    async fn create_with(path: &Path, mut direct: bool, flags: i32) -> io::Result<Self> {
+        if with_twin(|_| ()).is_some() {
+            return Self::open(path, OpenOptions { create: true, write: true, direct });
+        }
+        let flags = flags | libc::O_CLOEXEC | libc::O_RDWR | libc::O_CREAT;
+        loop {
+            let path = CString::new(path.as_os_str().as_bytes())?;
+            let flags = flags | if direct { libc::O_DIRECT } else { 0 };
+            let (fd, _) = submit(Op::Open { path, flags, mode: MODE }).await;
+            if fd >= 0 || !direct {
+                return result_of(fd).map(|_| Self { fd, direct, simulated: false });
+            }
+            direct = false;
+        }
     }
 
     /// Whether it bypasses the page cache.
@@ -160,6 +205,23 @@ impl File {
             }
             other => other.map(drop),
         }
+    }
+
+    /// As `set_len`. From Linux 6.9 on a disk that stalls holds up only the caller.
+    ///
+    /// # Errors
+    /// As ftruncate(2).
+    pub async fn truncate(&self, bytes: u64) -> io::Result<()> {
+        // SAFETY: the descriptor of a real file is open as long as `self` lives.
+        let own = || unsafe { std::os::fd::BorrowedFd::borrow_raw(self.fd) }.try_clone_to_owned();
+        if !self.simulated
+            && *RINGS_TRUNCATE
+            && let Ok(fd) = own()
+        {
+            let (result, _) = submit(Op::Truncate { fd, bytes }).await;
+            return result_of(result).map(drop);
+        }
+        self.set_len(bytes)
     }
 
     /// Cuts or extends the file. A rare call, made in place: it may block for a moment.

@@ -1,4 +1,4 @@
-//! Names and directories: rare calls, made in place.
+//! Names and directories: rare calls are made in place, what comes with the load goes through the ring.
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
@@ -50,6 +50,19 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// As unlink(2).
 pub fn remove_file(path: &Path) -> io::Result<()> {
     with_twin(|twin| twin.remove_file(path)).unwrap_or_else(|| std::fs::remove_file(path))
+}
+
+/// As `rename`, without holding up the thread while the disk stalls.
+///
+/// # Errors
+/// As rename(2).
+pub async fn put_in_place(from: &Path, to: &Path) -> io::Result<()> {
+    if let Some(result) = with_twin(|twin| twin.rename(from, to)) {
+        return result;
+    }
+    let [from, to] = [from, to].map(|path| CString::new(path.as_os_str().as_bytes()));
+    let (result, _) = submit(Op::Rename { from: from?, to: to? }).await;
+    result_of(result).map(drop)
 }
 
 /// Removes a file, however large, without holding up the thread.
@@ -158,7 +171,7 @@ pub async fn read(path: &Path) -> io::Result<Vec<u8>> {
 pub async fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     write_whole(&temporary, bytes).await?.sync(false).await?;
-    rename(&temporary, path)?;
+    put_in_place(&temporary, path).await?;
     sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
 
@@ -170,7 +183,7 @@ pub async fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub async fn replace_before_sync(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     write_whole(&temporary, bytes).await?;
-    rename(&temporary, path)
+    put_in_place(&temporary, path).await
 }
 
 /// Writes a small file over in place, or makes it, durably; its space is used again, so that a full disk does
@@ -244,9 +257,7 @@ pub async fn replace_all(paths: &[PathBuf], bytes: &[u8]) -> io::Result<Vec<(Pat
 
 /// Makes a file of these bytes alone.
 async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let options = OpenOptions { create: true, write: true, direct: false };
-    let file = File::open(path, options)?;
-    file.set_len(0)?;
+    let file = File::create_empty(path).await?;
     let mut writer = ChunkWriter::with_capacity(bytes.len().max(1));
     writer.append(bytes);
     if !bytes.is_empty() {

@@ -37,6 +37,20 @@ pub(crate) enum Op {
         position: u64,
         bytes: u64,
     },
+    Open {
+        path: CString,
+        flags: i32,
+        mode: u32,
+    },
+    Truncate {
+        /// Its own: a worker of the kernel looks the number up, perhaps after the file was closed.
+        fd: std::os::fd::OwnedFd,
+        bytes: u64,
+    },
+    Rename {
+        from: CString,
+        to: CString,
+    },
     /// Removes a name.
     Unlink {
         path: CString,
@@ -123,8 +137,8 @@ impl Slots {
                 slot.waker.take()
             }
             SlotState::Orphaned => {
-                if matches!(slot.op, Op::Accept { .. }) && result >= 0 {
-                    // SAFETY: an accepted descriptor nobody will ever see; closing it is ours.
+                if matches!(slot.op, Op::Accept { .. } | Op::Open { .. }) && result >= 0 {
+                    // SAFETY: a descriptor nobody will ever see; closing it is ours.
                     unsafe { libc::close(result) };
                 }
                 self.release(index);

@@ -232,6 +232,8 @@ impl Ring {
     }
 }
 
+/// What the kernel is to do.
+/// Long: one match of all operations.
 fn entry_of(slot: &mut Slot) -> squeue::Entry {
     match &mut slot.op {
         Op::None => unreachable!("an empty slot is never submitted"),
@@ -258,6 +260,19 @@ fn entry_of(slot: &mut Slot) -> squeue::Entry {
         Op::Allocate { fd, position, bytes } => {
             // Mode 0 extends the file, so that later writes never grow it.
             opcode::Fallocate::new(types::Fd(*fd), *bytes).offset(*position).mode(0).build()
+        }
+        Op::Open { path, flags, mode } => {
+            opcode::OpenAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr())
+                .flags(*flags)
+                .mode(*mode)
+                .build()
+        }
+        Op::Truncate { fd, bytes } => {
+            opcode::Ftruncate::new(types::Fd(fd.as_raw_fd()), *bytes).build()
+        }
+        Op::Rename { from, to } => {
+            let here = types::Fd(libc::AT_FDCWD);
+            opcode::RenameAt::new(here, from.as_ptr(), here, to.as_ptr()).build()
         }
         Op::Unlink { path } => {
             opcode::UnlinkAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr()).build()

@@ -350,3 +350,42 @@ fn a_full_disk_refuses_produce_serves_reads_and_recovers_by_itself() {
     assert_eq!(fetch_all(&mut broker.client(), 0, 0).len(), accepted + 1);
     broker.stop();
 }
+
+/// A file system that stands still, until this is dropped.
+struct Frozen<'a>(&'a Path);
+
+impl Frozen<'_> {
+    fn set(&self, option: &str) -> bool {
+        let done = Command::new("fsfreeze").arg(option).arg(self.0).status();
+        done.is_ok_and(|status| status.success())
+    }
+}
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.set("--unfreeze");
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
+    let Some((disk, _image)) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20) else {
+        return println!("skipped: no file system can be mounted");
+    };
+    let broker = common::Broker::start_under(disk.0.path(), &["--weir.shards", "1"]);
+    let (mut writer, mut reader) = (broker.client(), broker.client());
+    writer.create("t", 1);
+    writer.create("new", 1);
+    assert_eq!(writer.produce("t", 1, &batch(1, 10)), Some((0, 0)));
+    let frozen = Frozen(disk.0.path());
+    if !frozen.set("--freeze") {
+        return println!("skipped: no file system can be frozen");
+    }
+    std::thread::scope(|scope| {
+        let first = scope.spawn(|| writer.produce("new", 1, &batch(1, 10)));
+        let _frozen = frozen;
+        std::thread::sleep(Duration::from_millis(200));
+        assert_eq!(common::fetch_all(&mut reader, 0, 0).0.len(), 1);
+        assert!(!first.is_finished(), "the disk stands still");
+    });
+}

@@ -274,6 +274,9 @@ impl SimulatedBackend {
             Op::Allocate { fd, .. } => (Verb::Allocate, *fd),
             Op::None => unreachable!("an empty slot is never submitted"),
             Op::Unlink { .. }
+            | Op::Open { .. }
+            | Op::Truncate { .. }
+            | Op::Rename { .. }
             | Op::Accept { .. }
             | Op::Connect { .. }
             | Op::Receive { .. }

@@ -12,7 +12,7 @@ use crate::StorageError;
 use crate::journal::journal::Journaled;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::key_map::KeyMap;
-use crate::log::log::{Log, Reached, open_file};
+use crate::log::log::{Log, Reached, create_file};
 use crate::log::read::{RECORDS_A_LOOK, Reading};
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::{Compacted, UNFINISHED};
@@ -486,7 +486,7 @@ impl Log {
             }
             let out = match &mut output {
                 Some(out) => out,
-                None => output.insert(self.begin_output(source)?),
+                None => output.insert(self.begin_output(source).await?),
             };
             if let Some((_, Some(marker))) = out.tail.take() {
                 out.markers.push(marker);
@@ -684,12 +684,12 @@ impl Log {
         (state.segments[index].compacted == source.compacted).then_some(index)
     }
 
-    fn begin_output(&self, source: &Source) -> Result<Output, StorageError> {
+    async fn begin_output(&self, source: &Source) -> Result<Output, StorageError> {
         let mut segment = LogSegment::new(source.base);
         segment.compacted = source.compacted;
         let path = segment.log_path(&self.dir()).with_added_extension(UNFINISHED);
-        let file = open_file(&path, self.home().direct, true)?;
-        file.set_len(0).map_err(|error| StorageError::of(&path, "truncate", &error))?;
+        let file = create_file(&path, self.home().direct).await?;
+        file.truncate(0).await.map_err(|error| StorageError::of(&path, "truncate", &error))?;
         assert!(self.compacting.get(), "one compaction at a time");
         Ok(Output {
             base: source.base,
@@ -768,7 +768,7 @@ impl Log {
             let path = out.path.clone();
             move |error: std::io::Error| StorageError::of(&path, what, &error)
         };
-        out.file.set_len(out.written).map_err(failed("truncate"))?;
+        out.file.truncate(out.written).await.map_err(failed("truncate"))?;
         out.file.sync(false).await.map_err(failed("fsync"))?;
         let index_path = segment.index_path(&self.dir());
         let stored = fs::replace(&index_path, &out.index.encode(out.written)).await;
@@ -788,7 +788,7 @@ impl Log {
             }
         }
         let path = segment.log_path(&self.dir());
-        fs::rename(&out.path, &path).map_err(failed("rename"))?;
+        fs::put_in_place(&out.path, &path).await.map_err(failed("rename"))?;
         if let Err(error) = fs::sync_dir(&self.dir()).await {
             let failure = StorageError::of(&self.dir(), "sync", &error);
             if !self.is_deleted() {

@@ -5,7 +5,7 @@ use crate::error::{Concern, StorageError};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::journal::{Journal, Journaled};
 use crate::journal::known::BULK_BYTES;
-use crate::log::log::{Flushed, Log, LogState, Reached, block_floor, open_file};
+use crate::log::log::{Flushed, Log, LogState, Reached, block_floor, create_file, open_file};
 use crate::log::segment::LogSegment;
 use model::Offset;
 use model::limits::DISK_BLOCK_BYTES;
@@ -438,7 +438,12 @@ impl Log {
     async fn open_for_writing(&self, index: usize) -> Result<Rc<OpenFile>, StorageError> {
         let place = self.home().place_for_file(self).await;
         let path = self.state.borrow().segments[index].log_path(&self.dir());
-        let file = open_file(&path, self.home().direct, true)?;
+        // To ask that a file be made waits for the disk, also if it is there.
+        let is_there = self.state.borrow().segments[index].allocated > 0;
+        let file = match is_there {
+            true => open_file(&path, self.home().direct, false)?,
+            false => create_file(&path, self.home().direct).await?,
+        };
         let mut state = self.state.borrow_mut();
         // A new one, if it has no space yet.
         state.names_synced &= state.segments[index].allocated > 0;
@@ -671,7 +676,7 @@ impl Log {
             let encoded = segment.index.as_ref().map(|i| i.encode(u64::from(segment.end)));
             (segment.log_path(&self.dir()), segment.index_path(&self.dir()), segment.end, encoded)
         };
-        let cut = file.set_len(u64::from(end));
+        let cut = file.truncate(u64::from(end)).await;
         cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
         let synced = file.sync(false).await;
         synced.map_err(|error| StorageError::of(&path, "fsync", &error))?;

@@ -145,6 +145,11 @@ pub(crate) fn open_file(path: &Path, direct: bool, create: bool) -> Result<File,
     File::open(path, options).map_err(|error| StorageError::of(path, "open", &error))
 }
 
+/// Makes a file, or opens it, while the shard serves.
+pub(crate) async fn create_file(path: &Path, direct: bool) -> Result<File, StorageError> {
+    File::create(path, direct).await.map_err(|error| StorageError::of(path, "open", &error))
+}
+
 impl Log {
     /// Makes the log of a new partition. Its directory lasts once `LogDir::sync_names` has run.
     ///

@@ -7,7 +7,7 @@ use crate::directory::log_dir::{LogDir, remove_named};
 use crate::directory::moves::{MoveId, path_of, rename};
 use crate::directory::reserve::with_reserve;
 use crate::error::{Concern, StorageError};
-use crate::log::log::{Log, block_floor, open_file};
+use crate::log::log::{Log, block_floor, create_file, open_file};
 use crate::log::retain::{START_FILE, encode_start};
 use crate::log::segment_files::stem_of;
 use model::Offset;
@@ -224,7 +224,7 @@ impl Move {
         let name = format!("{}.log", part.stem);
         let (from, to) = (self.log.dir().join(&name), self.copy_dir().join(name));
         let original = open_file(&from, self.from.direct, false)?;
-        let copy = open_file(&to, self.to.direct, true)?;
+        let copy = create_file(&to, self.to.direct).await?;
         let failed = |operation, error| StorageError::of(&to, operation, &error);
         let space = u64::from(part.bytes).next_multiple_of(DISK_BLOCK_BYTES as u64);
         copy.allocate(0, space).await.map_err(|error| failed("fallocate", error))?;
@@ -251,7 +251,7 @@ impl Move {
             let bytes = self.bytes - u64::from(had) + position + len as u64;
             pace(len, Copied { bytes, below: part.base }).await;
         }
-        copy.set_len(u64::from(part.bytes)).map_err(|error| failed("truncate", error))?;
+        copy.truncate(u64::from(part.bytes)).await.map_err(|error| failed("truncate", error))?;
         copy.sync(false).await.map_err(|error| failed("fsync", error))?;
         if part.is_sealed {
             self.copy_small(&format!("{}.idx", part.stem)).await?;
