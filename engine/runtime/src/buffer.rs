@@ -213,6 +213,19 @@ impl ChunkWriter {
         Self::begin(Arc::new(Chunk::new(capacity)))
     }
 
+    /// The same, for who fills all of it at once: in huge pages, where it is that large and the system has some.
+    #[must_use]
+    pub fn to_fill(capacity: usize) -> Self {
+        let chunk = Chunk::new(capacity);
+        if matches!(chunk.source, Source::System) {
+            // SAFETY: the range is ours and whole pages. A refusal only means small pages.
+            unsafe {
+                libc::madvise(chunk.start.as_ptr().cast(), chunk.capacity, libc::MADV_HUGEPAGE)
+            };
+        }
+        Self::begin(Arc::new(chunk))
+    }
+
     /// Writes a chunk from its start; nobody else may have it.
     fn begin(chunk: Arc<Chunk>) -> Self {
         let (start, capacity) = (chunk.start, chunk.capacity as u32);

@@ -59,12 +59,18 @@ impl ProducerState {
             producers.on_log_start_unread(start);
         }
         let now_ms = clock::unix_ms();
-        let (mut next, mut read) = (from.max(start), 0);
+        let mut read = 0;
+        let mut count_in = |producers: &mut Producers, batch: RecordBatch<'_>| {
+            producers.on_batch(batch, batch.base_offset(), now_ms);
+            producers.on_written(batch.base_offset());
+            read += batch.bytes().len() as u64;
+        };
+        let shown =
+            log.show_while_indexing(from.max(start), |batch| count_in(&mut producers, batch));
+        let mut next = shown.await;
         while next < end {
             let walked = walk(log, next, end, |batch| {
-                producers.on_batch(batch, batch.base_offset(), now_ms);
-                producers.on_written(batch.base_offset());
-                read += batch.bytes().len() as u64;
+                count_in(&mut producers, batch);
                 next = batch.last_offset().plus(1);
                 Ok(())
             });

@@ -6,7 +6,7 @@ use crate::directory::sync_behind::SyncBehind;
 use crate::directory::tenant::Tenant;
 use crate::journal::journal::Journal;
 use crate::log::tail_cache::TailCache;
-use model::limits::DISK_BLOCK_BYTES;
+use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
 use model::{TopicId, TopicPartition};
 use runtime::budget::{Budget, Held};
 use runtime::buffer::{ChunkPool, DiskRange, SharedBytes};
@@ -23,6 +23,13 @@ use std::sync::{Arc, OnceLock};
 const OPEN_FILES_MAX: usize = 2_000;
 /// Logs that are gone are looked for among at least so many.
 const KEPT_OPEN_MAX: usize = 64;
+
+/// Most bytes one read takes from disk, unless the first batch is larger.
+pub(crate) const DISK_READ_BYTES: usize = 512 * 1024;
+/// With what lies between it and the index's entry, in whole blocks.
+pub(crate) const WINDOW_BYTES: usize =
+    DISK_READ_BYTES + INDEX_INTERVAL_BYTES as usize + DISK_BLOCK_BYTES;
+pub(crate) const WINDOWS_KEPT: usize = 16;
 
 /// Whether a directory still takes writes; shared by all shards.
 pub struct Health {
@@ -85,6 +92,8 @@ pub struct LogDir {
     reserve: Arc<Reserve>,
     /// Blocks in which the last bytes of segments go to disk.
     pub(crate) blocks: RefCell<ChunkPool>,
+    /// Memory of large reads: to map it anew costs more than the read.
+    pub(crate) windows: RefCell<ChunkPool>,
     /// Lists of what an operation writes, and of what goes to the journal: as many as were ever in use at once,
     /// not some in each of thousands of logs.
     pub(crate) piece_lists: RefCell<Vec<Vec<DiskRange>>>,
@@ -135,6 +144,7 @@ impl LogDir {
             health,
             reserve,
             blocks: RefCell::new(ChunkPool::new(DISK_BLOCK_BYTES, 64, 0)),
+            windows: RefCell::new(ChunkPool::new(WINDOW_BYTES, WINDOWS_KEPT, 0)),
             piece_lists: RefCell::default(),
             shared_lists: RefCell::default(),
             sync_behind: SyncBehind::new(),

@@ -438,7 +438,7 @@ async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     // says: what is read must be durable.
     let synced = file.sync(true).await;
     synced.map_err(|error| StorageError::of(path, "fdatasync", &error))?;
-    let (read, writer) = file.read_at(ChunkWriter::with_capacity(len.max(1)), 0, len).await;
+    let (read, writer) = file.read_at(ChunkWriter::to_fill(len.max(1)), 0, len).await;
     read.map_err(|error| StorageError::of(path, "read", &error))?;
     Ok(writer.share(0..writer.filled().min(len)))
 }

@@ -1,10 +1,10 @@
 //! Reading a log from disk: by offset, by time, and loading the index that both need.
 
 use crate::StorageError;
-use crate::log::index::SegmentIndex;
-use crate::log::leader_epochs::LeaderEpochs;
+use crate::directory::log_dir::{DISK_READ_BYTES, WINDOW_BYTES, WINDOWS_KEPT};
+use crate::log::index::{SegmentIndex, header_of};
 use crate::log::log::{Log, LogState, Read, TimestampOffset, block_floor, open_file};
-use crate::log::recovery::{Walk, walk_into};
+use crate::log::recovery::{Walk, walk};
 use model::limits::{
     BATCH_HEADER_BYTES, DECOMPRESSED_BYTES_MAX, DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES,
 };
@@ -14,9 +14,6 @@ use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::{Slice, fs};
 use std::cmp::Ordering;
 use std::rc::Rc;
-
-/// Most bytes one read takes from disk, unless the first batch is larger.
-pub(crate) const DISK_READ_BYTES: usize = 512 * 1024;
 
 /// The nearest batch before an offset that an index knows.
 struct SearchFrom {
@@ -240,8 +237,17 @@ impl Log {
         let from = block_floor(position);
         let skip = (position - from) as usize;
         let bytes = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
-        let writer = ChunkWriter::with_capacity(bytes);
+        let (home, is_window) = (self.home(), (WINDOW_BYTES / 2..=WINDOW_BYTES).contains(&bytes));
+        let kept = is_window.then(|| home.windows.borrow_mut().take_retired()).flatten();
+        let writer = kept.unwrap_or_else(|| {
+            ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes })
+        });
         let (read, writer) = file.read_at(writer, u64::from(from), bytes).await;
+        let found = writer.share(0..writer.filled());
+        // Counted by what comes back: a read may be given up half-way.
+        if home.windows.borrow().spare() < WINDOWS_KEPT {
+            home.windows.borrow_mut().retire(writer);
+        }
         let read = read.map_err(|error| {
             let path = self.state.borrow().segments[index].log_path(&self.dir());
             StorageError::of(&path, "read", &error)
@@ -249,11 +255,42 @@ impl Log {
         if read < skip + len {
             return Err(self.damaged(index, u64::from(from) + read as u64));
         }
-        Ok(writer.share(skip..skip + len))
+        Ok(found.slice(skip..skip + len))
     }
 
     /// Loads a segment's index, or rebuilds it from the segment.
     pub(super) async fn load_index(&self, index: usize) -> Result<(), StorageError> {
+        self.load_index_showing(index, Offset(i64::MAX), |_| ()).await
+    }
+
+    /// After a start: completes the index of the segment that holds `from`, and shows the batches from there on in the same
+    /// pass, as long as they are whole. Returns the offset behind them. What follows, also any failure, is for `read_disk`.
+    pub async fn show_while_indexing(
+        &self,
+        from: Offset,
+        mut show: impl FnMut(RecordBatch<'_>),
+    ) -> Offset {
+        let _reading = Reading::begin(self).await;
+        let (index, mut next) = (self.state.borrow().segment_of(from), from);
+        let visit = |batch: RecordBatch<'_>| {
+            if self.belongs_at(batch, next, false) && batch.crc_matches() {
+                next = batch.last_offset().plus(1);
+                show(batch);
+            }
+        };
+        if from < self.log_end() {
+            let _ = self.load_index_showing(index, from, visit).await;
+        }
+        next
+    }
+
+    /// Unless the index is loaded already, `visit` sees the batches from `shown` on, and some before.
+    async fn load_index_showing(
+        &self,
+        index: usize,
+        shown: Offset,
+        mut visit: impl FnMut(RecordBatch<'_>),
+    ) -> Result<(), StorageError> {
         let (path, index_path, base, gaps) = {
             let state = self.state.borrow();
             let segment = &state.segments[index];
@@ -272,7 +309,19 @@ impl Log {
             .map_or((0, base), |e| (e.position, base.plus(i64::from(e.relative_offset))));
         let _place = self.home().place_for_file(self).await;
         let file = open_file(&path, self.home().direct, false)?;
-        let mut ignored = LeaderEpochs::default();
+        // Payloads are checked when they are read: rot in one does not hide the others.
+        let plan = |(from, offset), to| Walk {
+            from,
+            offset,
+            to: u64::from(to),
+            check_crc: false,
+            epoch: LeaderEpoch(i32::MIN),
+            gaps,
+        };
+        if let Some(entry) = loaded.entry_before(shown.0 - base.0).filter(|e| e.position < from.0) {
+            let known = plan((entry.position, base.plus(i64::from(entry.relative_offset))), from.0);
+            walk(&path, &file, known, |batch, _| visit(batch)).await?;
+        }
         loop {
             // Writes of the active segment go on meanwhile.
             let wanted = self.state.borrow().written_end(index);
@@ -280,16 +329,12 @@ impl Log {
                 self.state.borrow_mut().segments[index].index.get_or_insert(loaded);
                 return Ok(());
             }
-            // Payloads are checked when they are read: rot in one does not hide the others.
-            let plan = Walk {
-                from: from.0,
-                offset: from.1,
-                to: u64::from(wanted),
-                check_crc: false,
-                epoch: LeaderEpoch(i32::MIN),
-                gaps,
+            let count_in = |batch: RecordBatch<'_>, position| {
+                let (offset, timestamp) = (batch.base_offset(), batch.max_timestamp());
+                loaded.on_batch(base, offset, position, header_of(batch), timestamp);
+                visit(batch);
             };
-            let walked = walk_into(&path, &file, base, plan, &mut loaded, &mut ignored).await?;
+            let walked = walk(&path, &file, plan(from, wanted), count_in).await?;
             if walked.end != wanted {
                 let mut state = self.state.borrow_mut();
                 let segment = &mut state.segments[index];

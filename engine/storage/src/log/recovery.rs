@@ -5,7 +5,7 @@ use crate::log::index::{SegmentIndex, header_of};
 use crate::log::leader_epochs::LeaderEpochs;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, REQUEST_BYTES_MAX_DEFAULT};
 use model::{LeaderEpoch, Offset, RecordBatch};
-use runtime::buffer::ChunkWriter;
+use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::file::File;
 use std::path::Path;
 
@@ -59,9 +59,14 @@ pub(crate) async fn walk(
     let mut last_epoch = walk.epoch;
     let mut used = 0;
     let mut read_bytes = READ_BYTES_FIRST;
+    // To map fresh memory costs more than to read into it.
+    let mut memory = ChunkPool::new(READ_BYTES_MAX, 1, 0);
     'read: while read_at < length {
-        let (result, writer) =
-            file.read_at(ChunkWriter::with_capacity(read_bytes), read_at, read_bytes).await;
+        let into = match read_bytes {
+            READ_BYTES_MAX => memory.take_or_grow(),
+            less => ChunkWriter::with_capacity(less),
+        };
+        let (result, writer) = file.read_at(into, read_at, read_bytes).await;
         read_bytes = (read_bytes * 8).min(READ_BYTES_MAX);
         let read = result.map_err(|error| StorageError::of(path, "read", &error))?;
         if read == 0 {
@@ -72,6 +77,7 @@ pub(crate) async fn walk(
         let fresh = &writer.bytes()[skip.min(within)..within];
         skip = 0;
         pending.extend_from_slice(fresh);
+        memory.retire(writer);
         used = 0;
         loop {
             let rest = &pending[used..];
