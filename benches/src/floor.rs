@@ -1,6 +1,6 @@
 //! The bare-ring floor: a server on the same runtime that speaks just enough Kafka for loadgen, and
-//! only receives, checksums, writes with O_DIRECT, and answers. What it costs is what is left when
-//! a broker is taken away.
+//! only receives, checksums, writes with O_DIRECT, and answers: acks=1 from memory until there is
+//! enough to write, acks=all after a sync. What it costs is what is left when a broker is taken away.
 #![forbid(unsafe_code)]
 
 use clap::Parser;
@@ -30,6 +30,10 @@ use wire::produce::{ProduceRequest, ProduceResult, put_response};
 const CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
 const SLAB_BYTES: usize = 1024 * 1024;
 const FILE_BYTES: u64 = 1 << 30;
+/// What is synced goes round in so much: to write over is cheaper than to write first.
+const SYNCED_BYTES: u64 = 16 << 20;
+/// What nobody waits for is written once it is so much.
+const WRITTEN_BYTES: usize = 64 * 1024;
 const ALLOCATE_BYTES: u64 = 32 << 20;
 
 #[derive(Parser, Clone)]
@@ -48,6 +52,8 @@ struct Appender {
     state: RefCell<(ChunkWriter, u64, u64)>,
     pool: RefCell<ChunkPool>,
     writing: Cell<bool>,
+    /// Its producer asks for acks=all.
+    syncs: Cell<bool>,
     changed: Notify,
 }
 
@@ -95,6 +101,7 @@ async fn accept(listener: Listener, args: Args, thread: usize, port: i32) {
                 state: RefCell::new((first, 0, 0)),
                 pool: RefCell::new(slabs),
                 writing: Cell::new(false),
+                syncs: Cell::new(false),
                 changed: Notify::default(),
             };
             serve(socket, &args, port, &pool, &appender).await;
@@ -153,6 +160,7 @@ fn answer(frame: &SharedBytes, args: &Args, port: i32, appender: &Appender, out:
     match key {
         ApiKey::Produce => {
             let Ok(request) = ProduceRequest::read(body, version) else { return };
+            appender.syncs.set(request.acks < 0);
             for partition in request.partitions() {
                 appender.append(partition.records.unwrap_or_default());
             }
@@ -226,7 +234,9 @@ impl Appender {
     }
 
     fn is_dirty(&self) -> bool {
-        self.state.borrow().0.filled() > 0 || PENDING.with(|pending| !pending.borrow().is_empty())
+        let enough = if self.syncs.get() { 1 } else { WRITTEN_BYTES };
+        self.state.borrow().0.filled() >= enough
+            || PENDING.with(|pending| !pending.borrow().is_empty())
     }
 
     /// Writes what was appended since the last call, in whole blocks.
@@ -246,7 +256,7 @@ impl Appender {
             pieces.push(slab.disk_range(0..end));
             let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
             *position = from + bytes;
-            if *position + (64 << 20) > FILE_BYTES {
+            if *position + (64 << 20) > FILE_BYTES || self.syncs.get() && *position > SYNCED_BYTES {
                 *position = 0;
             }
             // The next group begins a fresh slab: no block is written twice.
@@ -261,7 +271,7 @@ impl Appender {
             self.file.allocate(allocated, more).await.expect("disk space");
             self.state.borrow_mut().2 = allocated + more;
         }
-        self.file.write_at(&mut pieces, from, false).await.expect("a write");
+        self.file.write_at(&mut pieces, from, self.syncs.get()).await.expect("a write");
         full.into_iter().for_each(|slab| self.pool.borrow_mut().retire(slab));
         self.writing.set(false);
         self.changed.notify();

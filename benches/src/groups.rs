@@ -13,8 +13,9 @@ use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
     HeartbeatRequest, HeartbeatResponse, JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
-    SyncGroupAssignment, SyncGroupRequest, SyncGroupResponse, TopicIdPartitions,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OffsetCommitPartition,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, SyncGroupAssignment,
+    SyncGroupRequest, SyncGroupResponse, TopicIdPartitions,
 };
 
 /// From version 4 on a member needs a second step to get in.
@@ -40,7 +41,7 @@ struct Args {
     #[arg(long, default_value_t = 4)]
     members: usize,
     /// How long to measure, in seconds
-    #[arg(long, default_value_t = 15)]
+    #[arg(long, default_value_t = 10)]
     seconds: u64,
     /// Commits a second
     #[arg(long, default_value_t = 1000)]
@@ -95,8 +96,19 @@ impl Seat {
     /// Joins a group and comes to its place in it.
     async fn take(args: &Args, connection: &mut Connection, group: String) -> Result<Self, String> {
         if args.mode == Mode::Heartbeats {
-            let joined = join(connection, &group, "").await?;
-            return take_seat(connection, &group, joined).await;
+            // Until all are there: one may come after the first rebalance has ended.
+            let mut member_id = String::new();
+            loop {
+                let joined = join(connection, &group, &member_id).await?;
+                member_id.clone_from(&joined.member_id);
+                match take_seat(connection, &group, joined).await {
+                    Ok((seat, members)) if members == args.members => return Ok(seat),
+                    Err(why) if !why.contains("REBALANCE") && !why.contains("GENERATION") => {
+                        return Err(why);
+                    }
+                    _ => {}
+                }
+            }
         }
         let member_id = format!("member-{}", clock::now().0);
         let mut seat = Self { group, member_id, generation_id: 0, owned: Some(Vec::new()) };
@@ -164,15 +176,15 @@ async fn join(
     }
 }
 
-/// Joins and takes its assignment; the leader brings everyone's.
+/// Joins and takes its assignment; the leader brings everyone's, which says how many they are.
 async fn take_seat(
     connection: &mut Connection,
     group: &str,
     joined: JoinGroupResponse,
-) -> Result<Seat, String> {
+) -> Result<(Seat, usize), String> {
     let assignments = joined.members.iter().map(|member| SyncGroupAssignment {
         member_id: member.member_id.clone(),
-        assignment: vec![2; 64],
+        assignment: vec![2; joined.members.len()],
     });
     let request = SyncGroupRequest {
         group_id: group.to_owned(),
@@ -183,12 +195,15 @@ async fn take_seat(
     };
     let synced: SyncGroupResponse = connection.ask_within(&request, 3, PATIENCE).await?;
     match ErrorCode::from_code(synced.error_code) {
-        ErrorCode::None => Ok(Seat {
-            group: group.to_owned(),
-            member_id: joined.member_id,
-            generation_id: joined.generation_id,
-            owned: None,
-        }),
+        ErrorCode::None => Ok((
+            Seat {
+                group: group.to_owned(),
+                member_id: joined.member_id,
+                generation_id: joined.generation_id,
+                owned: None,
+            },
+            synced.assignment.len(),
+        )),
         error => Err(format!("sync: {}", error.name())),
     }
 }
@@ -218,11 +233,14 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
                 }
                 let pause = interval / args.groups as u32;
                 let mut next = clock::now();
-                while !stop.get() {
+                while failure.borrow().is_none() {
                     for seat in &mut seats {
                         next = next + pause;
                         timer::sleep_until(next).await;
-                        seat.beat(&args, &mut connection).await?;
+                        match stop.get() {
+                            false => seat.beat(&args, &mut connection).await?,
+                            true => ask_nothing(&mut connection).await?,
+                        }
                         beats.set(beats.get() + 1);
                     }
                 }
@@ -240,23 +258,34 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     }
     // Consumers are led to their partitions by their first heartbeats.
     timer::sleep(interval * if of_consumers { 4 } else { 1 }).await;
-    let usage = || process::usage(args.broker_pid).ok_or("the broker's process is gone");
-    let (before, beats_before) = (usage()?, beats.get());
-    timer::sleep(Duration::from_secs(args.seconds)).await;
-    let (after, beaten) = (usage()?, beats.get() - beats_before);
-    failed().map_or(Ok(()), Err)?;
+    let (share, each_us) = cost(args, &beats).await?;
     stop.set(true);
-    let cpu_s = after.user_s + after.system_s - before.user_s - before.system_s;
+    let (least, _) = cost(args, &beats).await?;
+    failed().map_or(Ok(()), Err)?;
     println!(
-        "{} {}groups of {}: {:.0} heartbeats/s, broker {:.2} % of a core, {:.1} us each",
+        "figure: {} {}groups of {} take {share:.2} % of a core, {each_us:.1} us a heartbeat; as many requests that do \
+         nothing take {least:.2} %",
         args.groups,
         if of_consumers { "consumer " } else { "" },
         args.members,
-        beaten as f64 / args.seconds as f64,
-        cpu_s / args.seconds as f64 * 100.0,
-        cpu_s / beaten.max(1) as f64 * 1e6
     );
     Ok(())
+}
+
+/// What is answered at once, by the shard that reads it: what it costs is what waking up does.
+async fn ask_nothing(connection: &mut Connection) -> Result<(), String> {
+    let request = ListPartitionReassignmentsRequest::default();
+    connection.ask::<_, ListPartitionReassignmentsResponse>(&request).await.map(drop)
+}
+
+/// Percent of a core that the broker takes from now on, and microseconds a request.
+async fn cost(args: &Args, requests: &Cell<u64>) -> Result<(f64, f64), String> {
+    let usage = || process::usage(args.broker_pid).ok_or("the broker's process is gone");
+    let (before, requests_before) = (usage()?, requests.get());
+    timer::sleep(Duration::from_secs(args.seconds)).await;
+    let (after, requests) = (usage()?, requests.get() - requests_before);
+    let cpu_s = after.user_s + after.system_s - before.user_s - before.system_s;
+    Ok((cpu_s / args.seconds as f64 * 100.0, cpu_s / requests.max(1) as f64 * 1e6))
 }
 
 /// All beat, one after the other without a pause, until nobody hears anything new. How often somebody did.

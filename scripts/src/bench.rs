@@ -62,7 +62,7 @@ pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
     }
 }
 
-/// The floor answers when it has written, whatever acks say.
+/// Both are held against the floor of acks=1.
 const FLOOR_ROWS: [(&Side, &str); 3] = [(&FLOOR, "1"), (&WEIR, "1"), (&WEIR, "all")];
 
 fn floor(rounds: usize) -> Done {

@@ -12,10 +12,10 @@ const THOUSANDS: f64 = 700.0;
 
 const AS_BROKERS: &[&str] = &["--weir.shards.as.brokers", "true"];
 
-/// Name, settings of the broker, load. The first is the bare server: it answers when it has written, and serves no
-/// readers.
-const ROWS: [(&str, &[&str], &str); 9] = [
-    ("bare server", &[], "--acks 1 --consumers 0"),
+/// Name, settings of the broker, load. The bare server serves no readers.
+const ROWS: [(&str, &[&str], &str); 10] = [
+    ("bare server, acks=1", &[], "--acks 1 --consumers 0"),
+    ("bare server, acks=all", &[], "--acks all --consumers 0"),
     ("acks=1", &[], "--acks 1 --consumers 0"),
     ("acks=1, cores as brokers", AS_BROKERS, "--acks 1 --consumers 0"),
     ("acks=all", &[], "--acks all --consumers 0"),
@@ -44,7 +44,7 @@ pub(crate) fn run(rounds: usize) -> Done {
                 wake_ups[row].push(sleeps_of(pid)? / THOUSANDS);
                 Ok(())
             };
-            if row == 0 {
+            if row < 2 {
                 let data = top().join("target/bench/data");
                 let data = data.to_str().ok_or("the checkout's name is no text")?;
                 let floor = top().join("target/release/floor");
@@ -54,13 +54,15 @@ pub(crate) fn run(rounds: usize) -> Done {
             }
         }
     }
-    let bare = median(costs[0].clone());
-    println!("  CPU s per million records | beside the bare server | wake-ups per 1,000 records");
+    let bare = |row: usize| median(costs[usize::from(ROWS[row].2.contains("all"))].clone());
+    println!(
+        "  CPU s per million records | beside the bare server with the same acks | wake-ups per 1,000 records"
+    );
     for (row, (name, ..)) in ROWS.iter().enumerate() {
         let (cost, wake_ups) = (median(costs[row].clone()), median(wake_ups[row].clone()));
-        println!("  {cost:6.3} {:6.2} {wake_ups:7.1}  {name}", cost / bare);
+        println!("  {cost:6.3} {:6.2} {wake_ups:7.1}  {name}", cost / bare(row));
     }
-    let [one, all] = [1, 3].map(|row| median(costs[row].clone()) / bare);
+    let [one, all] = [2, 4].map(|row| median(costs[row].clone()) / bare(row));
     println!("median: acks=1 costs {one:.2} times the bare server, acks=all {all:.2}");
     Ok(())
 }
