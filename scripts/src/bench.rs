@@ -4,7 +4,9 @@
 use crate::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
 use crate::steps::{self, Done, top};
 use crate::versus::Other;
-use crate::{cores, idle, many, peers, protocols, replicas, restart, small, stall, tail, versus};
+use crate::{
+    copies, cores, idle, many, peers, protocols, replicas, restart, small, stall, tail, versus,
+};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
@@ -54,6 +56,8 @@ pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
         "groups" => groups(rounds),
         "protocols" => protocols::run(rounds),
         "idle" => idle::run(),
+        "copies" => copies::run(rounds),
+        "failover" => copies::failover(rounds),
         "restart" => restart::run(rounds),
         "small" => small::run(rounds),
         "stall" => stall::run(),

@@ -6,6 +6,7 @@ mod bench;
 mod check;
 mod compat;
 mod connect;
+mod copies;
 mod cores;
 mod differential;
 mod edits;
@@ -39,6 +40,7 @@ mod structure;
 mod suites;
 mod tail;
 mod tansu;
+mod three;
 mod tidy;
 mod versus;
 
@@ -121,7 +123,7 @@ enum Verb {
     },
     /// A cluster of Apache Kafka and Weir, whose brokers are killed, paused and wiped under load (needs Java and Maven)
     Mixed {
-        /// How many kills; some 600 an hour
+        /// How many kills; some 300 an hour
         #[arg(long, default_value_t = 500)]
         kills: u32,
     },
@@ -165,11 +167,11 @@ enum Verb {
         share: bool,
     },
     /// Whole-system measurements, as ratios in one run: the bare-ring floor; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
-    /// that only answers; groups; their protocols; idle replicas; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
+    /// that only answers; groups; their protocols; idle replicas; what copies cost; failover; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
     /// beside librdkafka's performance tool; Weir beside Apache Kafka, three of each with three replicas, and beside tansu
     Bench {
         /// Which
-        #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
+        #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "copies", "failover", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
         #[arg(required_unless_present_any = ["check", "update", "compare", "prove"])]
         scenario: Option<String>,
         /// Instead: counts (instructions, allocations, operations, syncs) beside those committed

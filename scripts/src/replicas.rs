@@ -1,27 +1,27 @@
-//! Three Weir brokers beside three of Apache Kafka: each partition on all of them, under the same controller.
+//! Three nodes of Weir beside three of Apache Kafka: each partition on all of them, and each node a controller, too.
 
 use crate::kafka;
-use crate::measure::{loadgen_result, median, number};
-use crate::started::{Server, empty_home};
-use crate::steps::{Done, free_address, top};
-use crate::versus::cpu_s;
+use crate::measure::{median, number};
+use crate::started::{Server, empty_home, start};
+use crate::steps::{Done, free_address};
+use crate::three::Three;
 use std::fmt::Write as _;
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const SIDES: [&str; 2] = ["weir", "Apache Kafka"];
-/// What is measured, and how many records that is. Weir syncs what it acknowledges, Kafka answers from page cache.
-const LOADS: [(&str, &str); 2] = [
+/// What is measured, and what is set on Kafka. Weir syncs what it acknowledges.
+const LOADS: [(&str, &str, &str); 3] = [
+    ("full batches, Kafka from page cache: 20,000 records/s of 1 KiB", FULL, ""),
+    ("full batches, both sync", FULL, "log.flush.interval.messages=1"),
     (
-        "full batches: 20,000 records/s of 1 KiB, batches of 128 KiB",
-        "--rate 20k --batch-size 131072 --linger-ms 20 --producers 1",
+        "small batches, Kafka from page cache: 10,000 records/s of 1 KiB, linger 1 ms",
+        "--rate 10k",
+        "",
     ),
-    ("small batches: 10,000 records/s of 1 KiB, linger 1 ms", "--rate 10k"),
 ];
+const FULL: &str = "--rate 20k --batch-size 131072 --linger-ms 20 --producers 1";
 const COMMON: &str = "--partitions 12 --replication-factor 3 --acks all --consumers 1";
 const SHOWN: [(&str, &str); 3] = [
     ("produce p99 ms", "/latency/produce/p99_ms"),
@@ -33,11 +33,12 @@ const SHOWN: [(&str, &str); 3] = [
 pub(crate) fn run(rounds: usize) -> Result<String, String> {
     let libs = kafka::libs_of(kafka::NEWEST)?;
     let mut said = String::new();
-    for (name, load) in LOADS {
+    for (name, load, settings) in LOADS {
         let mut found: [Vec<Vec<f64>>; 2] = Default::default();
         for round in 0..rounds.max(1) {
             for side in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
-                let values = on_three(&libs, side, load)?;
+                let three = if side == 0 { Three::start() } else { of_kafka(&libs, settings) };
+                let values = measured(&three?, load)?;
                 println!("    {name}, round {}, {}: {values:.3?}", round + 1, SIDES[side]);
                 found[side].push(values);
             }
@@ -52,26 +53,12 @@ pub(crate) fn run(rounds: usize) -> Result<String, String> {
             let [weir, kafka] = [of(&found[0]), of(&found[1])];
             let _ = writeln!(said, "| {column} | {weir:.2} | {kafka:.2} | {:.2} |", kafka / weir);
         }
+        let [weir, kafka] = found.map(|side| median(side.iter().map(|values| values[0]).collect()));
+        println!("median, {name}: Kafka takes {:.1} times the CPU", kafka / weir);
         let _ = writeln!(said, "\n`loadgen {COMMON} {load}`\n");
     }
     println!("{said}");
     Ok(said)
-}
-
-/// One program, alone in its directory.
-pub(crate) fn start(command: &mut Command, home: &Path, address: &str) -> Result<Server, String> {
-    let log = std::fs::File::create(home.join("log")).map_err(|error| error.to_string())?;
-    let error_log = log.try_clone().map_err(|error| error.to_string())?;
-    let server = command.stdin(Stdio::null()).stdout(log).stderr(error_log).spawn();
-    let server = Server(server.map_err(|error| error.to_string())?);
-    let began = Instant::now();
-    while TcpStream::connect(address).is_err() {
-        if began.elapsed() > Duration::from_secs(60) {
-            return Err(format!("nothing listens on {address}; see {}", home.display()));
-        }
-        thread::sleep(Duration::from_millis(100));
-    }
-    Ok(server)
 }
 
 /// A node of Apache Kafka with these properties.
@@ -105,62 +92,35 @@ fn start_kafka(
     start(node.arg(&classes).arg("kafka.Kafka").arg(&file), home, address)
 }
 
-/// The values of one side under one load: three fresh brokers, warmed up before.
-fn on_three(libs: &Path, side: usize, load: &str) -> Result<Vec<f64>, String> {
+fn of_kafka(libs: &Path, settings: &str) -> Result<Three, String> {
     let home = empty_home()?;
-    let controller = free_address()?;
-    let dir = |name: &str| {
-        let dir = home.join(name);
-        std::fs::create_dir_all(&dir).map(|()| dir).map_err(|error| error.to_string())
+    let addresses = (0..6).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
+    let (brokers, controllers) = addresses.split_at(3);
+    let voters = [0, 1, 2].map(|id| format!("{id}@{}", controllers[id])).join(",");
+    let node = |id: usize| {
+        let (dir, broker, controller) = (home.join(id.to_string()), &brokers[id], &controllers[id]);
+        std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
+        let properties = format!(
+            "process.roles=broker,controller\nnode.id={id}\ncontroller.quorum.voters={voters}\n\
+             controller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://{broker},CONTROLLER://{controller}\n{settings}"
+        );
+        start_kafka(libs, &dir, &properties, controller)
     };
-    let quorum = format!(
-        "controller.quorum.voters=100@{controller}\ncontroller.listener.names=CONTROLLER\n\
-         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n"
-    );
-    let properties = format!(
-        "process.roles=controller\nnode.id=100\n{quorum}listeners=CONTROLLER://{controller}"
-    );
-    let _controller = start_kafka(libs, &dir("controller")?, &properties, &controller)?;
-    let (mut brokers, mut addresses) = (Vec::new(), Vec::new());
-    for id in 1..=3 {
-        let (home, address) = (dir(&format!("broker-{id}"))?, free_address()?);
-        let broker = if side == 0 {
-            let mut weir = Command::new(top().join("target/release/weir"));
-            weir.args(["serve", "--process.roles", "broker", "--node.id", &id.to_string()])
-                .args([
-                    "--controller.quorum.bootstrap.servers",
-                    &controller,
-                    "--listeners",
-                    &address,
-                ])
-                .arg("--log.dirs")
-                .arg(home.join("data"));
-            start(&mut weir, &home, &address)?
-        } else {
-            let properties = format!(
-                "process.roles=broker\nnode.id={id}\n{quorum}listeners=PLAINTEXT://{address}\n\
-                 offsets.topic.replication.factor=3"
-            );
-            start_kafka(libs, &home, &properties, &address)?
-        };
-        brokers.push(broker);
-        addresses.push(address);
-    }
-    let (servers, pids) = (addresses.join(","), brokers.iter().map(|broker| broker.0.id()));
-    let pids: Vec<u32> = pids.collect();
-    // Those that have just begun to listen may not be known to the controller yet.
-    thread::sleep(Duration::from_secs(3));
-    let run = |seconds: u32, name: &str| {
-        let load = format!("{COMMON} {load} --warmup 2s --duration {seconds}s");
-        loadgen_result(&load, &servers, pids[0], &home.join(name))
-    };
-    run(15, "warm")?;
-    let cpu = || pids.iter().map(|pid| cpu_s(*pid)).sum::<Result<f64, String>>();
+    let nodes = (0..3).map(node).collect::<Result<_, _>>()?;
+    let three = Three { nodes, servers: brokers.join(","), home };
+    three.until_all_serve().map(|()| three)
+}
+
+/// The values of one side under one load, warmed up before.
+fn measured(three: &Three, load: &str) -> Result<Vec<f64>, String> {
+    let load = format!("{COMMON} {load} --topic bench --keep-topic --warmup 2s");
+    three.load("warm", &format!("{load} --duration 20s"))?;
+    let cpu = || three.cpu_s().map(|each| each.iter().sum::<f64>());
     let before = cpu()?;
-    let result = run(12, "result")?;
+    let result = three.load("result", &format!("{load} --duration 12s"))?;
     let spent = cpu()? - before;
     if number(&result, "/verification/lost")? > 0.0 {
-        return Err(format!("{} lost records", SIDES[side]));
+        return Err(format!("records were lost; see {}", three.home.display()));
     }
     // What was sent before the measured time costs as much.
     let records = number(&result, "/throughput/acknowledged_per_s")? * 14.0;

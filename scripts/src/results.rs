@@ -71,7 +71,7 @@ const KEPT: [Kept; 11] = [
 ];
 
 /// Their names.
-pub(crate) const NAMES: [&str; 24] = [
+pub(crate) const NAMES: [&str; 27] = [
     "default",
     "partitions",
     "consumers",
@@ -96,6 +96,9 @@ pub(crate) const NAMES: [&str; 24] = [
     "groups",
     "protocols",
     "idle",
+    "copies",
+    "failover",
+    "replicas",
 ];
 /// Rounds of the comparison with librdkafka's tool.
 const PEER_ROUNDS: usize = 5;

@@ -3,7 +3,7 @@
 use crate::steps::{Done, top};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Of a topic that is made by being written to.
@@ -56,4 +56,20 @@ impl Drop for Server {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
+}
+
+/// One program, alone in its directory.
+pub(crate) fn start(command: &mut Command, home: &Path, address: &str) -> Result<Server, String> {
+    let log = std::fs::File::create(home.join("log")).map_err(|error| error.to_string())?;
+    let error_log = log.try_clone().map_err(|error| error.to_string())?;
+    let server = command.stdin(Stdio::null()).stdout(log).stderr(error_log).spawn();
+    let server = Server(server.map_err(|error| error.to_string())?);
+    let began = Instant::now();
+    while TcpStream::connect(address).is_err() {
+        if began.elapsed() > Duration::from_secs(60) {
+            return Err(format!("nothing listens on {address}; see {}", home.display()));
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Ok(server)
 }
