@@ -121,7 +121,7 @@ enum Verb {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// A cluster of Apache Kafka and Weir, whose brokers are killed, paused and wiped under load (needs Java and Maven)
+    /// A cluster of Apache Kafka and Weir, whose brokers are killed, paused, wiped and (as root) cut off under load (needs Java and Maven)
     Mixed {
         /// How many kills; some 300 an hour
         #[arg(long, default_value_t = 500)]
@@ -229,7 +229,7 @@ fn main() -> ExitCode {
         }
         Verb::Sim { rig, seed, runs } => check::sim(&rig, seed, runs),
         Verb::Kill { cycles, seed } => check::rig("storage", "kill_9", "WEIR_KILLS", cycles, seed),
-        Verb::Mixed { kills } => mixed::run(kills),
+        Verb::Mixed { kills } => mixed::run_apart(kills),
         Verb::Chaos { troubles, seed } => mixed::run_chaos(troubles, seed),
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {

@@ -12,6 +12,12 @@ use std::path::Path;
 /// Brokers that a short run kills and starts again.
 pub(crate) const KILLS: u32 = 5;
 
+/// Set where the network is a run's own.
+const APART: &str = "WEIR_OWN_NETWORK";
+/// Rules that drop packets can stand before the one that delivers them.
+const OWN_NETWORK: &str =
+    "ip link set lo up && ip rule add pref 100 lookup local && ip rule del pref 0";
+
 /// What groups and transactions rest on is on all three brokers. A killed one is soon known to be gone.
 const SETTINGS: &str = "offsets.topic.replication.factor=3\noffsets.topic.num.partitions=4\n\
     transaction.state.log.replication.factor=3\ntransaction.state.log.num.partitions=4\n\
@@ -90,6 +96,20 @@ pub(crate) fn run_under_weir() -> Done {
     let written = std::fs::write(home.join("server.properties"), properties);
     written.map_err(|error| error.to_string())?;
     judge(&libs, &listen, &controllers, &home, 0, KILLS)
+}
+
+/// The long run. Where it may, it has a network of its own, in which links are cut, too.
+pub(crate) fn run_apart(kills: u32) -> Done {
+    if std::env::var_os(APART).is_some()
+        || !steps::works("unshare", &["--net", "sh", "-c", OWN_NETWORK])
+    {
+        return run(kills);
+    }
+    // Nothing can be fetched there.
+    kafka::libs_of(kafka::NEWEST).and_then(|_| script("mixed.py")).and_then(|_| program())?;
+    let me = std::env::current_exe().map_err(|error| error.to_string())?.display().to_string();
+    let again = format!("{OWN_NETWORK} && {APART}=1 exec \"$0\" mixed --kills {kills}");
+    steps::run("unshare", &["--net", "sh", "-c", &again, &me])
 }
 
 /// Under a controller of Apache Kafka, in its broker.

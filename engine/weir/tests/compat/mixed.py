@@ -39,6 +39,7 @@ def free_port():
 WEIRS = {5: free_port(), 6: free_port()}
 ALL = ",".join([KAFKA] + [f"127.0.0.1:{port}" for port in WEIRS.values()])
 TOPIC, PARTITIONS = "mixed", 3
+CUTS = "WEIR_OWN_NETWORK" in os.environ
 rng = random.Random(int(os.environ.get("WEIR_SEED", "1")))
 
 
@@ -60,6 +61,10 @@ class Weir:
         self.node, self.process = node, None
         self.start()
 
+    def dirs(self):
+        home = os.path.join(HOME, f"weir-{self.node}")
+        return [home] if self.node == 5 else [f"{home}/a", f"{home}/b"]
+
     def start(self, *more):
         log = open(os.path.join(HOME, f"weir-{self.node}.log"), "a")
         self.process = subprocess.Popen(
@@ -68,7 +73,7 @@ class Weir:
             + ["--broker.heartbeat.interval.ms", "500", "--broker.rack", RACKS[self.node], "--replica.selector.class", "RackAwareReplicaSelector"]
             # As Kafka has them: whoever is asked first makes these topics, and all count with them.
             + ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
-            + ["--listeners", f"127.0.0.1:{WEIRS[self.node]}", "--log.dirs", os.path.join(HOME, f"weir-{self.node}")],
+            + ["--listeners", f"127.0.0.1:{WEIRS[self.node]}", "--log.dirs", ",".join(self.dirs())],
             stdout=subprocess.DEVNULL,
             stderr=log,
         )
@@ -163,8 +168,8 @@ def all_in_sync(topic):
     return lambda: all(len(p.isrs) == len(p.replicas) and p.leader >= 0 for p in partitions(topic).values())
 
 
-def plan_file(topic, replicas):
-    plan = {"version": 1, "partitions": [{"topic": topic, "partition": p, "replicas": r} for p, r in replicas.items()]}
+def plan_file(topic, replicas, **more):
+    plan = {"version": 1, "partitions": [{"topic": topic, "partition": p, "replicas": r} | more for p, r in replicas.items()]}
     file = os.path.join(HOME, "plan.json")
     with open(file, "w") as out:
         json.dump(plan, out)
@@ -253,11 +258,21 @@ def shadow(weir):
     until("copies after a shadow", whole, 90)
 
 
+def between_disks(weir):
+    """Kafka's tool has a partition come to one directory of a broker, and go on to the other."""
+    for directory in weir.dirs():
+        plan = plan_file("moved", {1: [weir.node, 1]}, log_dirs=[directory, "any"])
+        moves = ["reassign.ReassignPartitionsCommand", "--bootstrap-server", KAFKA, "--reassignment-json-file", plan]
+        tool(*moves, "--execute", "--replica-alter-log-dirs-throttle", "1000000")
+        until(f"moved to {directory}", lambda: f"moved-1-{weir.node} completed successfully" in tool(*moves, "--verify"))
+
+
 def troubles(kafka, weirs, controllers):
     """Until there were so many kills. The first ones are one of each kind."""
-    done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"]
+    done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"] + ["cut"] * CUTS
+    chances = {"kill": 80, "wipe": 8, "stop": 5, "pause": 4, "kill of Kafka": 3, "cut": 10 * CUTS}
     while first or done["kill"] + done["wipe"] + done["kill of Kafka"] < int(KILLS):
-        kind = first.pop(0) if first else rng.choices(["kill", "wipe", "stop", "pause", "kill of Kafka"], [80, 8, 5, 4, 3])[0]
+        kind = first.pop(0) if first else rng.choices(list(chances), chances.values())[0]
         weir = rng.choice(list(weirs.values()))
         if controllers and kind != "kill of Kafka" and rng.random() < 0.5:
             kill_a_controller(controllers)
@@ -265,6 +280,13 @@ def troubles(kafka, weirs, controllers):
         if kind == "kill of Kafka":
             kafka.kill()
             kafka.start()
+        elif kind == "cut":
+            # Nothing reaches one listener, or nothing comes back; what its node asks of others goes on.
+            port = rng.choice(f"{ALL},{CONTROLLER}".split(",")).rsplit(":", 1)[1]
+            rule = ["pref", "10", rng.choice(["sport", "dport"]), port, "blackhole"]
+            subprocess.run(["ip", "rule", "add", *rule], check=True)
+            time.sleep(1 + rng.random() * 6)
+            subprocess.run(["ip", "rule", "del", *rule], check=True)
         elif kind == "pause":
             weir.process.send_signal(signal.SIGSTOP)
             time.sleep(1 + rng.random() * 4)
@@ -339,6 +361,8 @@ def main():
     writer, mover = Writer(ALL, TOPIC, PARTITIONS, rest), Writer(ALL, "moved", 2, rest)
     transactor, workers = Transactor(ALL, "exact", 3), [Worker(ALL, TOPIC, protocol) for protocol in ["classic", "consumer"]]
     transactor.rest += rest
+    # With more, librdkafka may raise its epoch at a change of leaders, and send as new what is there (TESTING.md).
+    writer.in_flight = mover.in_flight = 1
     for thread in [transactor, *workers, writer, mover]:
         thread.start()
 
@@ -352,6 +376,8 @@ def main():
         until(f"moved {what}", is_moved)
         say(f"partitions moved {what} while they are written")
 
+    between_disks(weirs[6])
+    say("a partition moved between the disks of a Weir")
     shadow(weirs[5])
     say("a shadow copies and is never in sync; a throttled move is taken back")
     troubles(kafka, weirs, controllers)

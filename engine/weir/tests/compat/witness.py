@@ -36,6 +36,7 @@ class Writer(threading.Thread):
         self.servers, self.topic, self.count, self.rest, self.ends = servers, topic, count, rest, False
         self.acknowledged = {partition: [] for partition in range(count)}
         self.failed, self.last, self.pause = [], time.time(), 0.0
+        self.in_flight = 5
 
     def told(self, partition, number):
         def hear(error, message):
@@ -54,7 +55,7 @@ class Writer(threading.Thread):
 
     def run(self):
         settings = QUIET | {"bootstrap.servers": self.servers, "enable.idempotence": True, "linger.ms": 2}
-        producer = Producer(settings | {"message.timeout.ms": 120000, "socket.timeout.ms": 10000})
+        producer = Producer(settings | {"message.timeout.ms": 120000, "socket.timeout.ms": 10000, "max.in.flight": self.in_flight})
         number = 0
         while not self.ends:
             for partition in range(self.count):
