@@ -239,6 +239,20 @@ impl File {
         Ok(())
     }
 
+    /// Says when it was last written, ms since the Unix epoch.
+    ///
+    /// # Errors
+    /// As futimens(3).
+    pub fn set_modified_ms(&self, unix_ms: i64) -> io::Result<()> {
+        let times =
+            [libc::timespec { tv_sec: unix_ms / 1000, tv_nsec: unix_ms % 1000 * 1_000_000 }; 2];
+        // SAFETY: the descriptor is open, and there are two times.
+        if !self.simulated && unsafe { libc::futimens(self.fd, times.as_ptr()) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(())
+    }
+
     /// The file's length in bytes, preallocated space included.
     ///
     /// # Errors

@@ -248,6 +248,14 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
     for _ in 0..10 {
         assert_eq!(broker.client().produce("t", -1, &batch(1, 400_000)).unwrap().0, 0);
     }
+    let oldest = |dir: &str| {
+        let inside =
+            |path: std::path::PathBuf| path.read_dir().unwrap().map(|one| one.unwrap().path());
+        let files = inside(format!("{dir}/partitions").into()).flat_map(inside);
+        let segments = files.filter(|file| file.extension().is_some_and(|end| end == "log"));
+        segments.map(|file| runtime::fs::modified_ms(&file).unwrap()).min()
+    };
+    let written_ms = oldest(&old);
     let both = dirs(&format!("{old},{new}"));
     broker.kill_and_start_with(&[&both, "--replica.alter.log.dirs.io.max.bytes.per.second=1"]);
     let each = |broker: &Broker, what: &str| {
@@ -274,6 +282,7 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
         }
     });
     broker.kill_and_start_with(&[&dirs(&new)]);
+    assert_eq!((oldest(&old), oldest(&new)), (None, written_ms), "retention goes by that time");
     let (found, error) = common::fetch_all(&mut broker.client(), 0, 0);
     assert_eq!((found.len() as i64, error), (end, model::ErrorCode::None));
 }

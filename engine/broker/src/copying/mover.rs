@@ -4,6 +4,7 @@ use crate::observe::logging::{error, info};
 use crate::shard::moves::Wanted;
 use crate::shard::shard::Shard;
 use metadata::alterations::MOVE_RATE;
+use metadata::image::NOBODY;
 use model::{ErrorCode, TopicPartition};
 use runtime::{clock, timer};
 use std::rc::Rc;
@@ -73,14 +74,27 @@ async fn move_one(shard: &Shard, log: &Rc<Log>, wanted: &Wanted) {
         }
         throttle.on_copied(bytes, clock::now());
     };
-    let to = shard.node.dirs[wanted.to].path.display();
+    let (from, to) = (shard.logs.number_of(log), shard.node.dirs[wanted.to].path.display());
     match shard.logs.move_log(log, wanted.to, &goes_on, pace).await {
         Ok(true) => {
             info!("partition {id} is in {to} now");
             shard.moves.done.set(shard.moves.done.get() + 1);
             shard.membership.changed.notify();
+            shard.moves.untold.set(Some((id, from)));
+            while is_known_in(shard, id, from) && goes_on() {
+                timer::sleep(LOOK).await;
+            }
+            shard.moves.untold.set(None);
         }
         Ok(false) => info!("partition {id}: its move to {to} is given up"),
         Err(why) => error!("partition {id} is not moved to {to}: {why}"),
     }
+}
+
+/// Whether controllers take a partition that is led to be in this directory: without that they would not let it lead here.
+fn is_known_in(shard: &Shard, id: TopicPartition, dir: usize) -> bool {
+    let image = shard.image();
+    let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+    let led = placed.filter(|placed| placed.leader != NOBODY);
+    led.and_then(|placed| placed.directory_on(shard.node.id())) == Some(shard.node.dirs[dir].id)
 }

@@ -22,6 +22,8 @@ pub(crate) struct Moves {
     pub(crate) wanted: RefCell<BTreeMap<TopicPartition, Wanted>>,
     /// A task works them off.
     pub(crate) runs: Cell<bool>,
+    /// One that has arrived, and where it was: controllers still take it to be there, and so shall operators.
+    pub(crate) untold: Cell<Option<(TopicPartition, usize)>>,
     /// How many have come to their end.
     pub(crate) done: Cell<u64>,
 }
@@ -40,6 +42,7 @@ impl Moves {
     /// What a log in this directory takes, and its copy.
     pub(crate) fn stored(&self, dir: usize, log: &Log) -> impl Iterator<Item = Stored> + use<> {
         let id = log.id();
+        let dir = self.untold.get().filter(|(moved, _)| *moved == id).map_or(dir, |(_, from)| from);
         let copy = self.wanted.borrow().get(&id).filter(|wanted| wanted.to != dir).map(|wanted| {
             let lacks = log.log_end().0 - wanted.copied.below.max(log.log_start()).0;
             Stored { dir: wanted.to, id, bytes: wanted.copied.bytes, lacks: Some(lacks.max(0)) }

@@ -8,6 +8,7 @@ use crate::directory::catalog::Catalog;
 use crate::directory::data_dir::DataDir;
 use crate::directory::data_dirs::{Place, Recovery};
 use crate::directory::log_dir::{Health, LogDir, remove_partition, sweep_deleted};
+use crate::directory::moves;
 use crate::directory::reserve::{Reserve, Use, with_reserve, with_reserve_for};
 use crate::error::{Concern, StorageError};
 use crate::journal::journal::Journal;
@@ -503,7 +504,18 @@ impl LogManager {
         log.forget();
         log.until_unused().await;
         self.leave(self.number_of(log));
-        remove_partition(log.home().path(), log.id()).await
+        remove_partition(log.home().path(), log.id()).await?;
+        if log.has_failed() { self.remove_left(&[log.id()]) } else { Ok(()) }
+    }
+
+    /// Removes what moves that ended half-way have left of these partitions, which ascend.
+    fn remove_left(&self, ids: &[TopicPartition]) -> Result<(), StorageError> {
+        assert!(ids.is_sorted(), "as they are searched");
+        let mut homes =
+            self.homes.iter().filter(|home| !ids.is_empty() && !home.health().is_offline());
+        homes.try_for_each(|home| {
+            moves::remove_left(home.path(), |id| ids.binary_search(&id).is_ok())
+        })
     }
 
     /// Which directory one of its logs is in.
@@ -565,7 +577,7 @@ impl LogManager {
     ) -> Result<(), StorageError> {
         let ids: Vec<TopicPartition> =
             self.refused.borrow().keys().copied().filter(|id| is_deleted(*id)).collect();
-        let mut result = Ok(());
+        let mut result = self.remove_left(&ids);
         if self.opening.get().is_some_and(&is_deleted) {
             // Whoever opens it finds that out; the topic is not known to be gone before.
             self.opening.set(None);

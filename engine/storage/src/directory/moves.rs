@@ -60,6 +60,20 @@ pub(crate) fn rename(data_dir: &Path, from: &str, to: &str) -> Result<(), Storag
     fs::rename(&from, &to).map_err(|error| StorageError::of(&from, "rename", &error))
 }
 
+/// Removes what moves have left of partitions that go: it must not be taken for one that comes back.
+///
+/// # Errors
+/// The disk's.
+pub(crate) fn remove_left(
+    data_dir: &Path,
+    goes: impl Fn(TopicPartition) -> bool,
+) -> Result<(), StorageError> {
+    let root = data_dir.join("partitions");
+    let mut names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
+    names.retain(|name| MoveId::parse(name).is_some_and(|id| goes(id.partition)));
+    names.iter().try_for_each(|name| remove_named(data_dir, name))
+}
+
 /// What a move has left.
 struct Left<'a> {
     data_dir: &'a Path,

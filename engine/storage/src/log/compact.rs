@@ -514,7 +514,7 @@ impl Log {
 
     /// Nothing is cut from the log until the guard is dropped; `None` while something is.
     fn begin_compaction(&self) -> Option<Compacting<'_>> {
-        let may = self.cuts.get() == 0 && !self.compacting.replace(true);
+        let may = self.cuts.get() == 0 && !self.is_moving.get() && !self.compacting.replace(true);
         may.then(|| Compacting(self))
     }
 
@@ -637,7 +637,7 @@ impl Log {
         scan: &mut Scan,
         plan: &CompactionPlan<'_>,
     ) -> Result<Option<SharedBytes>, Stop> {
-        if (plan.stops)() {
+        if (plan.stops)() || self.is_moving.get() {
             return Err(Stop::GivenUp);
         }
         assert!(scan.position <= scan.source.bytes, "a scan ends with its segment");

@@ -84,6 +84,8 @@ pub struct Log {
     pub(super) deletes: Cell<usize>,
     /// The first segment that was cut since whoever copies its files has looked.
     pub(super) cut_from: Cell<Option<Offset>>,
+    /// Its files are being copied to another directory. Compaction rests: it would have all of them copied anew.
+    pub(super) is_moving: Cell<bool>,
     /// It is about to be in another directory: nothing new counts as safe, and files beside the segments rest.
     pub(super) is_leaving: Cell<bool>,
     /// So many read or replace one of those.
@@ -229,6 +231,7 @@ impl Log {
             cuts: Cell::new(0),
             deletes: Cell::new(0),
             cut_from: Cell::new(None),
+            is_moving: Cell::new(false),
             is_leaving: Cell::new(false),
             beside: Cell::new(0),
             failure: RefCell::new(None),
@@ -264,6 +267,10 @@ impl Log {
         if let Some(journal) = &self.home().journal {
             journal.forget(self.id);
         }
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.borrow().offline
     }
 
     pub(crate) fn is_deleted(&self) -> bool {

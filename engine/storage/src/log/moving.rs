@@ -24,6 +24,8 @@ use std::time::Duration;
 const PIECE_BYTES: u32 = 1024 * 1024;
 /// So much at most is left to copy when flushes begin to wait.
 const LAST_BYTES: u64 = 8 * 1024 * 1024;
+/// One in so many bytes of a disk is not for moves.
+const SPARED_PART: i64 = 100;
 /// Once the original has given up its name, what may pass is tried so often.
 const TRIES: usize = 20;
 const BETWEEN_TRIES: Duration = Duration::from_millis(100);
@@ -98,11 +100,17 @@ impl Move {
             is_renamed: false,
         };
         assert!(!Rc::ptr_eq(&this.from, to), "it goes elsewhere");
-        let Err(stop) = this.until_there(is_wanted, pace).await else {
+        assert!(!log.is_moving.replace(true), "one move at a time");
+        let ended = this.until_there(is_wanted, pace).await;
+        assert!(!log.is_leaving.get(), "nobody waits for it any more");
+        log.is_moving.set(false);
+        let Err(stop) = ended else {
+            assert!(this.is_renamed && Rc::ptr_eq(&log.home(), to), "it has arrived");
             // Else the next start does.
             let _ = remove_named(this.from.path(), &this.id.original());
             return Ok(true);
         };
+        assert!(Rc::ptr_eq(&log.home(), &this.from), "it is where it was");
         if !this.is_renamed {
             let _ = remove_named(to.path(), &this.id.copy());
         }
@@ -184,15 +192,12 @@ impl Move {
         let kept: BTreeSet<_> = originals.iter().filter(is_kept).map(|part| &part.stem).collect();
         let gone: Vec<_> = self.parts.extract_if(.., |stem, _| !kept.contains(stem)).collect();
         for (stem, part) in gone {
+            assert!(u64::from(part.bytes) <= self.bytes, "each part was counted");
             self.bytes -= u64::from(part.bytes);
             remove(&self.copy_dir().join(format!("{stem}.idx"))).await?;
             remove(&self.copy_dir().join(format!("{stem}.log"))).await?;
         }
-        // Producers of other partitions there would be refused before the move fails.
-        if fs::space(self.to.path()).is_ok_and(|(_, free)| free.unsigned_abs() < self.bytes_left())
-        {
-            return Err(Stop::Failed(StorageError::Full { path: self.to.path().to_owned() }));
-        }
+        self.check_space(self.bytes_left())?;
         for part in originals {
             if self.parts.get(&part.stem) == Some(&part) {
                 continue;
@@ -205,6 +210,16 @@ impl Move {
             }
         }
         self.check(is_wanted)
+    }
+
+    /// The move is to fail before producers of other partitions there are refused.
+    fn check_space(&self, bytes: u64) -> Result<(), StorageError> {
+        match fs::space(self.to.path()) {
+            Ok((all, free)) if free - all / SPARED_PART < bytes as i64 => {
+                Err(StorageError::Full { path: self.to.path().to_owned() })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn has_changed(&self, part: &Part) -> bool {
@@ -221,6 +236,8 @@ impl Move {
         let nothing = Part { bytes: 0, is_sealed: false, ..part.clone() };
         let had = self.parts.entry(part.stem.clone()).or_insert(nothing).bytes;
         assert!(had <= part.bytes, "a segment that was not cut has only grown");
+        // Others fill that disk, too.
+        self.check_space(u64::from(part.bytes - had))?;
         let name = format!("{}.log", part.stem);
         let (from, to) = (self.log.dir().join(&name), self.copy_dir().join(name));
         let original = open_file(&from, self.from.direct, false)?;
@@ -244,6 +261,7 @@ impl Move {
                 piece.append(&whole.bytes()[..len]);
                 self.memory.retire(whole);
             }
+            assert_eq!(piece.filled(), len, "batches, and zeros behind them");
             let written =
                 copy.write_at(&mut vec![piece.disk_range(0..blocks)], position, false).await;
             written.map_err(|error| failed("write", error))?;
@@ -252,6 +270,10 @@ impl Move {
             pace(len, Copied { bytes, below: part.base }).await;
         }
         copy.truncate(u64::from(part.bytes)).await.map_err(|error| failed("truncate", error))?;
+        // Retention goes by it.
+        let written_ms =
+            fs::modified_ms(&from).map_err(|error| StorageError::of(&from, "stat", &error))?;
+        copy.set_modified_ms(written_ms).map_err(|error| failed("stat", error))?;
         copy.sync(false).await.map_err(|error| failed("fsync", error))?;
         if part.is_sealed {
             self.copy_small(&format!("{}.idx", part.stem)).await?;
@@ -276,7 +298,7 @@ impl Move {
         let log = Rc::clone(&self.log);
         let _others = log.exclude_others().await;
         log.begin_removing().await;
-        assert!(!log.is_leaving.replace(true), "one move at a time");
+        log.is_leaving.set(true);
         log.idle.until(|| (log.beside.get() == 0).then_some(())).await;
         let mut result = self.copy_rest(is_wanted).await;
         if result.is_ok() {
@@ -299,6 +321,10 @@ impl Move {
     /// Afterwards the files of the original alone say all of the log, and so do those of the copy.
     async fn copy_rest(&mut self, is_wanted: &dyn Fn() -> bool) -> Result<(), Stop> {
         self.check(is_wanted)?;
+        assert!(
+            !self.log.compacting.get() && self.log.deletes.get() == 0,
+            "no segment goes meanwhile"
+        );
         if self.log.cuts.get() > 1 || self.bytes_left() > LAST_BYTES {
             return Err(Stop::NotYet);
         }
@@ -310,6 +336,7 @@ impl Move {
         let mut names = fs::list(&from).map_err(|error| StorageError::of(&from, "list", &error))?;
         // Only segments, their indexes and what is unfinished have an extension.
         names.retain(|name| !name.contains('.'));
+        assert_eq!(self.log.beside.get(), 0, "no file beside them is being replaced");
         let active = self.parts.values().filter(|part| !part.is_sealed);
         names.extend(active.map(|part| format!("{}.idx", part.stem)));
         for name in names {
@@ -320,6 +347,12 @@ impl Move {
     }
 
     async fn change_names(&mut self) -> Result<(), StorageError> {
+        assert!(self.log.is_leaving.get() && !self.is_renamed, "names change once, while all wait");
+        assert_eq!(
+            self.parts.len(),
+            self.originals().len(),
+            "the copy has each segment, and no other"
+        );
         // A start believes the journal that knows most, and the log may be cut in its new place.
         for home in [&self.to, &self.from] {
             let Some(journal) = home.journal() else { continue };
@@ -345,6 +378,7 @@ impl Move {
 
     /// The journal of the directory that the log is in, the old or the new one, hears of it.
     fn join_home(&self) {
+        assert!(self.log.state.borrow().flushing, "nothing was handed to a journal meanwhile");
         self.log.marks.clear();
         let home = self.log.home();
         let Some(journal) = home.journal() else { return };
@@ -381,6 +415,7 @@ impl Log {
             segment.untell_all();
         }
         let written = state.written;
+        assert_eq!(written.offset, state.synced.offset, "what is written was copied");
         state.segments[written.segment].allocated = u64::from(block_floor(written.position));
         *self.home.borrow_mut() = Rc::clone(home);
     }

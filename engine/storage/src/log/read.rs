@@ -242,6 +242,10 @@ impl Log {
         let writer = kept.unwrap_or_else(|| {
             ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes })
         });
+        assert!(
+            writer.filled() == 0 && bytes <= writer.capacity(),
+            "memory comes empty, and enough of it"
+        );
         let (read, writer) = file.read_at(writer, u64::from(from), bytes).await;
         let found = writer.share(0..writer.filled());
         // Counted by what comes back: a read may be given up half-way.
@@ -281,6 +285,7 @@ impl Log {
         if from < self.log_end() {
             let _ = self.load_index_showing(index, from, visit).await;
         }
+        assert!(from <= next, "a walk goes forward");
         next
     }
 

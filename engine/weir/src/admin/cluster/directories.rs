@@ -132,6 +132,17 @@ impl Move {
         all_fine(failures.collect())?;
         if self.wait {
             self.until_there(cluster, &address, &chosen).await?;
+            if let (Some(from), None) =
+                (self.from.as_ref().filter(|from| **from != self.to), &self.topic)
+            {
+                let dirs = described(cluster, &address).await?;
+                if held(self.find(&dirs, from)?, false).count() > 0 {
+                    return Err(format!(
+                        "{} has got new partitions meanwhile: ask again",
+                        from.display()
+                    ));
+                }
+            }
         }
         let are = if self.wait { "are in" } else { "are on their way to" };
         print(&format!("{} partitions {are} {path}\n", chosen.len()));
