@@ -115,8 +115,13 @@ impl Cluster {
 
     /// The leader proposes who is in sync.
     fn propose(&mut self, in_sync: &[i32]) -> Result<(), ErrorCode> {
+        self.propose_seen(&in_sync.iter().map(|id| (*id, self.epoch(*id))).collect::<Vec<_>>())
+    }
+
+    /// The same, each in the epoch in which the leader saw it.
+    fn propose_seen(&mut self, in_sync: &[(i32, i64)]) -> Result<(), ErrorCode> {
         let one = self.partition().clone();
-        let member = |id: &i32| InSyncBroker { broker_id: *id, broker_epoch: self.epoch(*id) };
+        let member = |&(broker_id, broker_epoch)| InSyncBroker { broker_id, broker_epoch };
         let partition = AlterPartitionData {
             partition_index: 0,
             leader_epoch: one.leader_epoch,
@@ -373,4 +378,15 @@ fn replicas_are_spread_over_brokers_and_racks() {
     assert_eq!(taken.error_code, ErrorCode::TopicAlreadyExists.code());
     let too_many = CreatableTopic { name: "x".to_owned(), replication_factor: Some(7), ..topic };
     assert_eq!(all.create(too_many).error_code, ErrorCode::InvalidReplicationFactor.code());
+}
+
+/// KIP-903: it may have come back with an empty disk while the proposal was on its way.
+#[test]
+fn who_has_begun_anew_since_the_leader_saw_it_does_not_join() {
+    let mut all = Cluster::new(3);
+    let seen = [1, 2, 3].map(|id| (id, all.epoch(id)));
+    all.silence(&[3]);
+    all.start(3, 2, -1);
+    assert_eq!(all.propose_seen(&seen), Err(ErrorCode::IneligibleReplica));
+    assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
 }
