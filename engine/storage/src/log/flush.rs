@@ -41,7 +41,7 @@ impl Drop for Beside<'_> {
     fn drop(&mut self) {
         assert!(self.0.beside.get() > 0, "what ends was begun");
         self.0.beside.set(self.0.beside.get() - 1);
-        if self.0.is_leaving.get() {
+        if self.0.is_leaving.get() || self.0.is_deleted() {
             self.0.idle.notify();
         }
     }
@@ -148,6 +148,10 @@ impl Log {
     /// The disk's: the old one is as it was.
     pub async fn store_beside(&self, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
         let _beside = Beside::begin(self).await;
+        if self.is_deleted() {
+            // Another log may have its directory's name by now.
+            return Err(StorageError::Offline);
+        }
         self.replace_beside(name, bytes).await
     }
 

@@ -257,6 +257,7 @@ impl Log {
     /// Waits, once it is forgotten, until nobody reads or writes its files but compaction, which gives up: its
     /// directory may go then.
     pub async fn until_unused(&self) {
+        self.idle.until(|| (self.beside.get() == 0).then_some(())).await;
         self.begin_removing().await;
         self.state.borrow_mut().removing -= 1;
         let _ = self.end_flush(Ok(()));

@@ -31,12 +31,12 @@ pub(crate) fn decode_start(bytes: &[u8]) -> Option<Offset> {
     (u32::from_be_bytes(*crc) == crc32c::checksum(body) && start >= 0).then_some(Offset(start))
 }
 
-/// Records are deleted from a log's start: nothing is cut from its end meanwhile.
+/// Records are deleted from a log's start: nothing is cut from its end meanwhile, and nobody else notes a start.
 struct Deleting<'a>(&'a Log);
 
 impl<'a> Deleting<'a> {
     async fn begin(log: &'a Log) -> Self {
-        log.idle.until(|| (log.cuts.get() == 0).then_some(())).await;
+        log.idle.until(|| (log.cuts.get() == 0 && log.deletes.get() == 0).then_some(())).await;
         log.deletes.set(log.deletes.get() + 1);
         Self(log)
     }
