@@ -1,5 +1,5 @@
 //! The program as its users run it: an embedded broker, exit codes, what it writes, what it notices.
-#![allow(clippy::disallowed_methods)]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod common;
 
@@ -13,6 +13,9 @@ use std::time::Duration;
 /// may be another test's a moment later.
 const CLOSED: &str = "127.0.0.1:1";
 
+/// Tests that take all of it, or that time closely, run alone.
+static MACHINE: std::sync::RwLock<()> = std::sync::RwLock::new(());
+
 fn signal(pid: u32, name: &str) {
     let sent = Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).status();
     assert!(sent.unwrap().success());
@@ -20,6 +23,7 @@ fn signal(pid: u32, name: &str) {
 
 #[test]
 fn one_command_runs_verifies_and_reports() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     for codec in ["none", "zstd"] {
         let args = [
@@ -84,6 +88,7 @@ fn one_command_runs_verifies_and_reports() {
 
 #[test]
 fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let mut args = words("--rate 1000 --duration 1s --warmup 200ms --quiet --broker-metrics");
     args.push(CLOSED);
@@ -103,6 +108,7 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
 
 #[test]
 fn groups_grow_and_shrink_and_see_everything_once() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let args = "--rate 2000 --partitions 6 --groups 2 --consumers 3 --scale-consumers --duration 4s \
                 --warmup 500ms --heartbeat-interval-ms 100 --fetch-max-wait-ms 50 --quiet";
@@ -125,6 +131,7 @@ fn groups_grow_and_shrink_and_see_everything_once() {
 
 #[test]
 fn endings_have_their_exit_codes_and_one_clear_line() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     for (args, code, said) in [
         (&["--rate", "lots"][..], 1, "--rate"),
@@ -142,6 +149,7 @@ fn endings_have_their_exit_codes_and_one_clear_line() {
 
 #[test]
 fn a_stall_of_the_broker_shows_in_the_percentiles() {
+    let _machine = MACHINE.read();
     // The classic lie: a tool that waits for the broker times few records during a stall. Here a
     // 900 ms stall in 4 s must show: more than a fifth of all records was planned in it.
     let dir = temporary();
@@ -163,6 +171,7 @@ fn a_stall_of_the_broker_shows_in_the_percentiles() {
 
 #[test]
 fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --topics 2 --groups 2 --consumers 2 --late-groups 1 --late-after 1s \
                 --duration 5s --warmup 300ms --fault kill@2s+500ms --heartbeat-interval-ms 200 \
@@ -188,6 +197,7 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
 
 #[test]
 fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     // The cut comes first. Behind links that can be cut nobody sees that the active controller's process has ended: if
     // that one is wiped, it is back only after its session, and what follows falls behind the measured time.
@@ -211,6 +221,7 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
 
 #[test]
 fn a_stall_of_known_length_is_told_as_it_was() {
+    let _machine = MACHINE.write();
     let dir = temporary();
     let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
         .args(["selftest", "--rounds", "0", "--output"])
@@ -233,6 +244,7 @@ fn a_stall_of_known_length_is_told_as_it_was() {
 
 #[test]
 fn a_generator_that_is_too_slow_says_so_and_blames_nobody_else() {
+    let _machine = MACHINE.write();
     // gzip of so much text by one thread cannot keep the schedule.
     let dir = temporary();
     let line = "--rate 600k --partitions 4 --producers 1 --consumers 0 --duration 1s --warmup 200ms \
@@ -286,6 +298,7 @@ fn agent() -> (std::process::Child, String) {
 
 #[test]
 fn a_run_from_several_machines_adds_up() {
+    let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), OwnBroker::start());
     let agents: Vec<_> = (0..2).map(|_| agent()).collect();
     let addresses: Vec<_> = agents.iter().map(|(_, address)| address.as_str()).collect();
@@ -317,6 +330,7 @@ fn a_run_from_several_machines_adds_up() {
 
 #[test]
 fn an_agent_that_dies_leaves_a_report_and_a_stranger_does_it_no_harm() {
+    let _machine = MACHINE.read();
     use std::io::Write;
     let (dir, broker) = (temporary(), OwnBroker::start());
     let (dies, stays) = (agent(), agent());
@@ -351,6 +365,7 @@ fn an_agent_that_dies_leaves_a_report_and_a_stranger_does_it_no_harm() {
 
 #[test]
 fn a_broker_that_vanishes_leaves_a_report_and_no_hang() {
+    let _machine = MACHINE.read();
     let (dir, mut broker) = (temporary(), OwnBroker::start());
     let address = broker.address.clone();
     let line = "--rate 1000 --partitions 2 --duration 3s --warmup 300ms --request-timeout-ms 1500 \
@@ -373,6 +388,7 @@ fn a_broker_that_vanishes_leaves_a_report_and_no_hang() {
 
 #[test]
 fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let path = dir.path().join("result");
     let line = "--rate 1000 --duration 60s --warmup 100ms --omb-json";
@@ -406,6 +422,7 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
 
 #[test]
 fn commands_of_many_runs_leave_their_tables() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let run = |line: &str, name: &str| {
         let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
@@ -450,6 +467,7 @@ fn commands_of_many_runs_leave_their_tables() {
 
 #[test]
 fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_its_code() {
+    let _machine = MACHINE.read();
     let (dir, broker) = (temporary(), OwnBroker::start());
     let run = |line: &str| {
         let mut args = vec!["--bootstrap-server", &broker.address, "--topic", "there", "--quiet"];
@@ -478,6 +496,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
 
 #[test]
 fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
+    let _machine = MACHINE.read();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --duration 4s --warmup 500ms --fault exec@1s=true --fault pause@2s+400ms --quiet";
     let output = loadgen(&words(line), &dir);
@@ -495,6 +514,7 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
 
 #[test]
 fn an_overloaded_run_has_goodput_and_the_latency_of_what_arrived() {
+    let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 5M --partitions 2 --duration 2s --warmup 1s --buffer-memory 4000000 --quiet";
     let output = loadgen(&words(line), &dir);

@@ -661,6 +661,7 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
     write_until(&mut leader, ErrorCode::None, &[1, 2]);
     let shadow = format!("127.0.0.1:{}", cluster.brokers[2]);
     cluster.until(|_| {
+        TcpStream::connect(&shadow).ok()?;
         let (written, _) = fetch_all(&mut leader, 0, 0);
         (fetch_all(&mut Client::connect(&shadow), 0, 0).0 == written).then_some(())
     });
