@@ -44,6 +44,8 @@ struct Thread {
     woken_at: Option<Nanos>,
     /// Its last turn goes on until then.
     busy_until: Nanos,
+    /// When its next operation is done or its next timer fires: to ask every thread at every step takes long.
+    due_at: Option<Nanos>,
 }
 
 /// See the file's first lines.
@@ -129,6 +131,7 @@ impl World {
             main: Main::Made(Some(make)),
             is_ready: true,
             woken_at: None,
+            due_at: None,
             busy_until: self.now() + Duration::from_nanos(self.random.below(TURN_NS)),
         });
     }
@@ -189,6 +192,7 @@ impl World {
         let clock = &self.machines[machine.0].clock;
         clock.offset_ms.set(offset_ms);
         clock.set_drift(self.now(), drift_ppm);
+        self.threads.iter_mut().for_each(|thread| thread.due_at = thread.runtime.next_at());
     }
 
     /// Loses everything from one machine to the other, or carries it again.
@@ -228,7 +232,7 @@ impl World {
         let of_threads = self.threads.iter().enumerate().filter_map(|(number, thread)| {
             let at = match thread.is_ready {
                 true => Some(thread.busy_until),
-                false => [thread.woken_at, thread.runtime.next_at()].into_iter().flatten().min(),
+                false => [thread.woken_at, thread.due_at].into_iter().flatten().min(),
             };
             Some((at?.max(thread.busy_until), Some(number)))
         });
@@ -243,8 +247,9 @@ impl World {
         }
         let done = std::mem::take(&mut self.shared.network.borrow_mut().done);
         for done in done {
-            if let Some(thread) = self.threads.iter().find(|thread| thread.core == done.core) {
+            if let Some(thread) = self.threads.iter_mut().find(|thread| thread.core == done.core) {
                 thread.runtime.with_own_twin(|twin| twin.deliver(done));
+                thread.due_at = thread.runtime.next_at();
             }
         }
         let woken = std::mem::take(&mut *self.shared.woken.borrow_mut());
@@ -267,6 +272,7 @@ impl World {
         };
         thread.busy_until = now + Duration::from_nanos(500 + self.random.below(most));
         thread.is_ready = turn == Turn::Ready;
+        thread.due_at = thread.runtime.next_at();
         if turn == Turn::Over {
             let thread = self.threads.remove(number);
             self.end(thread);

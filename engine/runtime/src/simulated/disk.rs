@@ -17,7 +17,40 @@ use std::sync::Arc;
 pub(super) const SECTOR_BYTES: usize = 512;
 /// So many of the newest writes are remembered.
 pub(super) const RECENT_WRITES: usize = 12;
-pub(super) type Sector = [u8; SECTOR_BYTES];
+const ZEROES: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
+
+/// `None`: zeroes, which most are. Journals are zeroed ahead, and small writes padded.
+#[derive(Clone, Default)]
+pub(super) struct Sector(Option<Rc<[u8]>>);
+
+impl Sector {
+    fn of(bytes: &[u8]) -> Self {
+        Self((bytes != ZEROES).then(|| bytes.into()))
+    }
+
+    fn bytes(&self) -> &[u8] {
+        self.0.as_deref().unwrap_or(&ZEROES)
+    }
+}
+
+/// The sectors of a file; behind them are zeroes.
+#[derive(Clone, Default)]
+struct Sectors(Vec<Sector>);
+
+impl Sectors {
+    fn get(&self, index: u64) -> &[u8] {
+        self.0.get(index as usize).map_or(&ZEROES, Sector::bytes)
+    }
+
+    fn insert(&mut self, index: u64, sector: Sector) {
+        if sector.0.is_some() && self.0.len() <= index as usize {
+            self.0.resize(index as usize + 1, Sector::default());
+        }
+        if let Some(place) = self.0.get_mut(index as usize) {
+            *place = sector;
+        }
+    }
+}
 
 /// What a program does to a file or a name, as faults name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,7 +201,7 @@ pub(super) enum Entry {
 
 #[derive(Default, Clone)]
 pub(super) struct Node {
-    pub(super) durable: BTreeMap<u64, Sector>,
+    durable: Sectors,
     /// Versions of a sector since it was last durable, oldest first, each with its write's number.
     pub(super) pending: BTreeMap<u64, Vec<(u64, Sector)>>,
     /// Numbers of the writes that have completed and are not yet durable.
@@ -178,9 +211,9 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn sector(&self, index: u64) -> Sector {
+    fn sector(&self, index: u64) -> &[u8] {
         let latest = self.pending.get(&index).and_then(|versions| versions.last());
-        latest.map(|(_, s)| *s).or_else(|| self.durable.get(&index).copied()).unwrap_or([0; 512])
+        latest.map_or_else(|| self.durable.get(index), |(_, sector)| sector.bytes())
     }
 
     pub(super) fn write(&mut self, number: u64, position: u64, bytes: &[u8], durable: bool) {
@@ -188,13 +221,15 @@ impl Node {
         let first = position / SECTOR_BYTES as u64;
         for index in first..end.div_ceil(SECTOR_BYTES as u64) {
             let start = index * SECTOR_BYTES as u64;
-            let mut sector = self.sector(index);
-            for (at, byte) in sector.iter_mut().enumerate() {
-                let offset = start + at as u64;
-                if offset >= position && offset < end {
-                    *byte = bytes[(offset - position) as usize];
-                }
-            }
+            let (from, to) = (start.max(position), end.min(start + SECTOR_BYTES as u64));
+            let new = &bytes[(from - position) as usize..(to - position) as usize];
+            let sector = if new.len() == SECTOR_BYTES {
+                Sector::of(new)
+            } else {
+                let mut whole = self.sector(index).to_vec();
+                whole[(from - start) as usize..][..new.len()].copy_from_slice(new);
+                Sector::of(&whole)
+            };
             if durable {
                 self.pending.remove(&index);
                 self.durable.insert(index, sector);
@@ -212,9 +247,13 @@ impl Node {
     pub(super) fn sync(&mut self, completed: &BTreeSet<u64>, len: u64) {
         for (index, versions) in &mut self.pending {
             if let Some(last) = versions.iter().rposition(|(n, _)| completed.contains(n)) {
-                self.durable.insert(*index, versions[last].1);
+                self.durable.insert(*index, std::mem::take(&mut versions[last].1));
                 versions.drain(..=last);
             }
+        }
+        if self.pending.values().all(Vec::is_empty) {
+            // Much cheaper than to take out each.
+            self.pending.clear();
         }
         self.pending.retain(|_, versions| !versions.is_empty());
         self.completed.retain(|number| !completed.contains(number));
@@ -227,17 +266,10 @@ impl Node {
 
     /// What was last made durable there: a read that missed the newest writes.
     pub(super) fn read_stale(&self, position: u64, len: usize) -> Vec<u8> {
-        self.read_as(position, len, |index| {
-            self.durable.get(&index).copied().unwrap_or([0; SECTOR_BYTES])
-        })
+        self.read_as(position, len, |index| self.durable.get(index))
     }
 
-    pub(super) fn read_as(
-        &self,
-        position: u64,
-        len: usize,
-        sector: impl Fn(u64) -> Sector,
-    ) -> Vec<u8> {
+    fn read_as<'a>(&self, position: u64, len: usize, sector: impl Fn(u64) -> &'a [u8]) -> Vec<u8> {
         let end = (position + len as u64).min(self.len).max(position);
         let mut out = Vec::with_capacity((end - position) as usize);
         let mut at = position;
@@ -269,7 +301,7 @@ impl Node {
                 _ => random.below(versions.len() as u64 + 1),
             };
             if choice > 0 {
-                self.durable.insert(index, versions[choice as usize - 1].1);
+                self.durable.insert(index, versions[choice as usize - 1].1.clone());
             }
         }
         self.completed.clear();
@@ -278,7 +310,7 @@ impl Node {
         }
         self.len = self.durable_len;
         let end = self.len.div_ceil(SECTOR_BYTES as u64);
-        self.durable.retain(|index, _| *index < end);
+        self.durable.0.truncate(end as usize);
     }
 }
 

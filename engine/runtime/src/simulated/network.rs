@@ -207,8 +207,8 @@ impl Network {
     }
 
     fn record(&mut self, numbers: &[u64]) {
-        for byte in numbers.iter().flat_map(|number| number.to_be_bytes()) {
-            self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        for number in numbers {
+            self.trace = (self.trace.rotate_left(23) ^ number).wrapping_mul(0x0100_0000_01b3);
         }
     }
 
