@@ -22,4 +22,5 @@ pub use log::left_tails::LeftTails;
 pub use log::log::{Flushed, Log, Read, TimestampOffset};
 pub use log::moving::Copied;
 pub use log::open::Recovered;
+pub use log::refill::Refilled;
 pub use log::tail_cache::TailCache;

@@ -1,4 +1,5 @@
-//! A log that is cut at its end: without a journal, together with compaction, and what is refused.
+//! A log that is cut at its end: without a journal, together with compaction, and what is refused. One that is
+//! refilled where it has rotted.
 
 use model::record_batch::BatchBuilder;
 use model::{
@@ -13,7 +14,9 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{CompactionPlan, Log, LogDir, PartitionNotes, Read, Replay, StorageError, TailCache};
+use storage::{
+    CompactionPlan, Log, LogDir, PartitionNotes, Read, Refilled, Replay, StorageError, TailCache,
+};
 
 const SETTINGS: LogSettings = LogSettings { segment_bytes: 20_000, segment_ms: i64::MAX };
 /// Records of a batch.
@@ -266,4 +269,87 @@ fn files_of_different_times_are_told_as_damage() {
         let opened = Log::open(&home, id(), SETTINGS, &PartitionNotes::default()).await;
         assert!(matches!(opened, Err(StorageError::Corrupt { .. })), "{:?}", opened.err());
     });
+}
+
+/// A closed log of 25 batches in four segments, and the bytes of each batch.
+async fn closed() -> Vec<Vec<u8>> {
+    let log = filled(&home(), 25).await;
+    let bytes_of = |number: i64| {
+        let mut out = Vec::new();
+        log.read_cached(Offset(number * RECORDS), 1, log.log_end(), &mut out);
+        out.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat()
+    };
+    let batches = (0..25).map(bytes_of).collect();
+    log.close().await.unwrap();
+    batches
+}
+
+async fn opened() -> Rc<Log> {
+    Log::open(&home(), id(), SETTINGS, &PartitionNotes::default()).await.unwrap().0
+}
+
+/// The log, after bytes of a batch were written over and a read has met that.
+async fn rotten(disk: &Disk, batch: &[u8], at: u64, bytes: usize) -> Rc<Log> {
+    let log = opened().await;
+    let base = RecordBatch::split_first(batch).unwrap().0.base_offset();
+    let (segment, within) = (base.0 / RECORDS / 7, (base.0 / RECORDS % 7) as u64);
+    let mut files = disk.files();
+    files.retain(|(path, _)| path.extension().is_some_and(|end| end == "log"));
+    disk.scribble(&files[segment as usize].0, within * batch.len() as u64 + at, &vec![0x55; bytes]);
+    assert!(log.read_disk(base, 1, log.log_end(), &mut Vec::new()).await.is_err());
+    assert_eq!(log.rotten_from().await.unwrap(), Some(base));
+    log
+}
+
+#[test]
+fn what_has_rotted_is_refilled_for_good() {
+    // Offset, length, epoch, count of offsets, a record, and several batches in a row.
+    let places = [(7, 1), (11, 1), (15, 1), (26, 1), (2_000, 1), (0, 6_000)];
+    for (number, (at, bytes)) in [0, 3, 6, 22, 24].into_iter().flat_map(|n| places.map(|p| (n, p)))
+    {
+        let disk = Disk::default();
+        let machine = || Runtime::new(Io::Simulated(Simulation::new(disk.clone(), at))).unwrap();
+        let body = async {
+            let batches = closed().await;
+            let before = read_all(&*opened().await).await;
+            let log = rotten(&disk, &batches[number], at, bytes).await;
+            for last in number.. {
+                match log.refill(&batches[number..=last].concat()).await.unwrap() {
+                    Refilled::Lacks(next) => assert_eq!(next.0, (last as i64 + 1) * RECORDS),
+                    Refilled::Bytes(_) => break,
+                    other => panic!("batch {number} at {at}: {other:?}"),
+                }
+            }
+            assert_eq!((log.rotten_from().await.unwrap(), log.is_rotten()), (None, false));
+            assert_eq!(read_all(&log).await, before);
+            before
+        };
+        let before = machine().block_on(body).unwrap();
+        disk.power_cut(at);
+        assert_eq!(machine().block_on(async { read_all(&*opened().await).await }).unwrap(), before);
+    }
+}
+
+#[test]
+fn batches_that_were_never_there_refill_nothing() {
+    let disk = Disk::default();
+    let body = async {
+        let batches = closed().await;
+        let log = rotten(&disk, &batches[3], 2_000, 1).await;
+        let changed = |at: usize| {
+            let mut bytes = batches[3..].concat();
+            bytes[at] ^= 2;
+            bytes
+        };
+        let mut compacted = BatchBuilder::default().gap(RECORDS as i32).to_vec();
+        compacted[..8].copy_from_slice(&batches[3][..8]);
+        compacted[12..16].copy_from_slice(&batches[3][12..16]);
+        compacted.extend(batches[4..].concat());
+        // Of another offset, of another epoch, rotten there too, and shorter.
+        for other in [batches[4..].concat(), changed(15), changed(500), compacted] {
+            assert_eq!(log.refill(&other).await.unwrap(), Refilled::Unfit);
+        }
+        assert_eq!(log.rotten_from().await.unwrap(), Some(Offset(3 * RECORDS)));
+    };
+    Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap().block_on(body).unwrap();
 }

@@ -19,7 +19,7 @@ mod replicas;
 pub(crate) use member::Member;
 pub(crate) use registration::note_clean_stop;
 
-use crate::copying::{committed, renewal};
+use crate::copying::{committed, refill, renewal};
 use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
 use runtime::spawn;
@@ -78,6 +78,7 @@ pub(crate) fn look_after(shard: &Rc<Shard>) {
     spawn(in_sync::look_for_slow(Rc::clone(shard)));
     spawn(producer_ids::ask_for_ever(Rc::clone(shard)));
     spawn(directories::tell_for_ever(Rc::clone(shard)));
+    spawn(refill::look_for_ever(Rc::clone(shard)));
     spawn(renewal::look_for_ever(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(committed::note_for_ever(Rc::clone(shard)));

@@ -4,10 +4,11 @@ use crate::cluster::controllers::settings_by;
 use crate::shard::shard::Shard;
 use client::{Connection, within};
 use metadata::image::NOBODY;
-use model::{BrokerId, ErrorCode, TopicPartition, TopicRef};
+use model::{BrokerId, ErrorCode, Offset, TopicPartition, TopicRef};
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use std::time::Duration;
+use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition};
 use wire::header::{finish_frame, read_response_header};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Message,
@@ -23,6 +24,14 @@ const LATEST: i64 = -1;
 /// Versions that name topics, as every broker of a cluster speaks them.
 const LIST_OFFSETS_VERSION: i16 = 7;
 const PRODUCE_VERSION: i16 = 9;
+/// What is there at once.
+const FETCH_LIMITS: FetchLimits = FetchLimits {
+    max_wait_ms: 0,
+    min_bytes: 0,
+    max_bytes: 1024 * 1024,
+    partition_max_bytes: 1024 * 1024,
+    read_committed: false,
+};
 
 /// Who leads a partition, if that is another broker; `NOBODY` if nobody does.
 pub(crate) fn leader_elsewhere(shard: &Shard, id: TopicPartition) -> Option<BrokerId> {
@@ -146,14 +155,47 @@ pub(crate) async fn produce(
     let part = [(id.partition.0, batch)].into_iter();
     let (acks, timeout_ms) = (-1, PATIENCE.as_millis() as i32);
     produce::put_request(&mut frame, version, acks, timeout_ms, TopicRef::Name(&topic.name), part);
-    finish_frame(&mut frame, 0, 0);
-    let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(&frame)]).await;
-    sent.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
-    let answer = within(PATIENCE * 2, connection.receive()).await;
-    let answer = answer.ok_or(ErrorCode::RequestTimedOut)?.map_err(unreachable)?;
+    let answer = exchange(&mut connection, frame).await?;
     let malformed = |_| ErrorCode::UnknownServerError;
     let (_, body) = read_response_header(&answer, ApiKey::Produce, version).map_err(malformed)?;
     let mut told = ErrorCode::UnknownServerError;
     produce::read_response(body, version, |_, _, error, _| told = error).map_err(malformed)?;
     if told == ErrorCode::None { Ok(()) } else { Err(told) }
+}
+
+/// Committed batches of a replica from an offset on, as a consumer gets them, also of a follower.
+///
+/// # Errors
+/// It refuses, or does not answer.
+pub(crate) async fn fetch(
+    shard: &Shard,
+    broker: BrokerId,
+    id: TopicPartition,
+    from: Offset,
+) -> Result<Vec<u8>, ErrorCode> {
+    let mut connection = connect(shard, broker).await.map_err(|_| ErrorCode::BrokerNotAvailable)?;
+    let (version, mut frame) = (fetch::BY_ID, Vec::new());
+    connection.begin(&mut frame, ApiKey::Fetch, version);
+    let ask = FetchAsk { partition: id.partition.0, offset: from.0 };
+    let part = FetchPartition::of_consumer(TopicRef::Id(id.topic_id), ask, FETCH_LIMITS.max_bytes);
+    fetch::put_partitions_request(&mut frame, version, FETCH_LIMITS, None, [part].into_iter());
+    let answer = exchange(&mut connection, frame).await?;
+    let malformed = |_| ErrorCode::UnknownServerError;
+    let (_, body) = read_response_header(&answer, ApiKey::Fetch, version).map_err(malformed)?;
+    let mut told = (ErrorCode::UnknownServerError, Vec::new());
+    fetch::read_response(body, version, |part| told = (part.error, part.records.to_vec()))
+        .map_err(malformed)?;
+    if told.0 == ErrorCode::None { Ok(told.1) } else { Err(told.0) }
+}
+
+/// Sends a frame that was begun; its answer.
+async fn exchange(
+    connection: &mut Connection,
+    mut frame: Vec<u8>,
+) -> Result<SharedBytes, ErrorCode> {
+    finish_frame(&mut frame, 0, 0);
+    let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(&frame)]).await;
+    sent.map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+    let answer = within(PATIENCE * 2, connection.receive()).await;
+    answer.ok_or(ErrorCode::RequestTimedOut)?.map_err(|_| ErrorCode::NotLeaderOrFollower)
 }

@@ -329,6 +329,9 @@ impl Copier {
         }
         if let Err(why) = self.shard.cut(&one.hosted, common).await {
             error!("{name}: its end cannot be cut off: {why}");
+            // What has rotted there no other replica may have.
+            let hosted = self.shard.replica(one.id).filter(|now| now.role() == Role::Follows);
+            hosted.inspect(|hosted| hosted.producers.in_doubt.set(hosted.log.is_rotten()));
         }
         if self.manner == Manner::Replica && common < committed {
             let noted = self.shard.call(0, async |shard| committed::note(&shard).await).await;

@@ -6,6 +6,7 @@
 pub(crate) mod committed;
 pub(crate) mod copier;
 pub(crate) mod mover;
+pub(crate) mod refill;
 pub(crate) mod renewal;
 mod session;
 pub(crate) mod source;

@@ -24,19 +24,23 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
         // What is on a disk that is away may come back with it.
         if shard.node.dirs.iter().all(|dir| !dir.health.is_offline()) {
             for Refusal { id, error } in shard.logs.refusals() {
-                let leader = leader_with_all(&shard, &shard.image(), id);
-                let Some(leader) = leader.filter(|_| is_lost(&error)) else { continue };
-                warning!(
-                    "partition {id}, which could not be opened, is copied anew from broker {leader}"
-                );
-                if let Err(why) = renew(&shard, id).await {
-                    error!("partition {id} cannot be begun anew, trying again: {why}");
+                if is_lost(&error) {
+                    renew_if_spared(&shard, id, "could not be opened").await;
                 }
             }
         }
         let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
         let again_at = clock::now() + AGAIN_AFTER;
         timer::before(Some(again_at), shard.membership.changed.until(is_new)).await;
+    }
+}
+
+/// Has a replica copied anew if its leader does not count on it. It must not be fetching: it might be about to be in sync.
+pub(super) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
+    let Some(leader) = leader_with_all(shard, &shard.image(), id) else { return };
+    warning!("partition {id}, which {which}, is copied anew from broker {leader}");
+    if let Err(why) = renew(shard, id).await {
+        error!("partition {id} cannot be begun anew, trying again: {why}");
     }
 }
 

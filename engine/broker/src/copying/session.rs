@@ -27,7 +27,8 @@ impl Wanted {
         let topic = source.topics.get(&id.topic_id)?;
         let led = topic.partitions.get(&id.partition.0).filter(|one| one.leader == broker)?;
         let hosted = shard.replica(id)?;
-        let is_copy = hosted.role() != Role::Leads && !hosted.log.is_offline();
+        let is_copy =
+            hosted.role() != Role::Leads && !hosted.log.is_offline() && !hosted.is_in_doubt();
         let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
         is_copy.then_some(Self { id, topic, hosted, leader_epoch })
     }

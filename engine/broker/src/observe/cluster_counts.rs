@@ -12,6 +12,7 @@ pub(crate) struct ClusterCounts {
     under_replicated: AtomicUsize,
     under_min: AtomicUsize,
     leaderless: AtomicUsize,
+    pub(crate) refilled_bytes: AtomicUsize,
 }
 
 impl ClusterCounts {
@@ -55,5 +56,9 @@ impl ClusterCounts {
             let (name, value) = (format!("weir_partitions_{name}"), value.load(Ordering::Relaxed));
             let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} gauge\n{name} {value}");
         }
+        let (name, value) =
+            ("weir_refilled_bytes_total", self.refilled_bytes.load(Ordering::Relaxed));
+        let about = "Bytes that had rotted here, and were taken from another replica.";
+        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {value}");
     }
 }

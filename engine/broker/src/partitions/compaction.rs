@@ -48,7 +48,11 @@ async fn dirtiest(
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
         let Some(rules) = topic.compaction else { continue };
-        if hosted.is_closing() || hosted.log.is_offline() || hosted.compaction_rests() {
+        if hosted.is_closing()
+            || hosted.log.is_offline()
+            || hosted.compaction_rests()
+            || hosted.is_in_doubt()
+        {
             continue;
         }
         let dirt = hosted.log.dirt(hosted.last_stable_offset(), now_ms, rules.lag_ms_min).await;

@@ -796,7 +796,9 @@ impl HostedPartition {
             let end = self.log.log_end();
             self.leader.borrow_mut().on_flushed(end, end);
             self.release(host);
-            if let Err(failure) = self.producers.close(&self.log, end).await {
+            if !self.is_in_doubt()
+                && let Err(failure) = self.producers.close(&self.log, end).await
+            {
                 warning!("partition {}: snapshot of producers not written: {failure}", self.id);
             }
         }

@@ -29,6 +29,8 @@ pub(crate) struct Snapshot {
 #[derive(Default)]
 pub(crate) struct ProducerState {
     producers: RefCell<Producers>,
+    /// Batches that it follows from have rotted.
+    pub(crate) in_doubt: Cell<bool>,
     unsaved_bytes: Cell<u64>,
     /// Up to where the snapshot on the disk goes.
     saved_to: Cell<Offset>,
@@ -67,7 +69,7 @@ impl ProducerState {
         };
         let shown =
             log.show_while_indexing(from.max(start), |batch| count_in(&mut producers, batch));
-        let mut next = shown.await;
+        let (mut next, mut in_doubt) = (shown.await, false);
         while next < end {
             let walked = walk(log, next, end, |batch| {
                 count_in(&mut producers, batch);
@@ -82,13 +84,14 @@ impl ProducerState {
                 log.id()
             );
             producers.on_unread();
-            next = behind;
+            (next, in_doubt) = (behind, log.is_rotten());
         }
         producers.on_written(end);
         producers.on_high_watermark(end);
         producers.on_log_start(start);
         Self {
             producers: RefCell::new(producers),
+            in_doubt: Cell::new(in_doubt),
             unsaved_bytes: Cell::new(read),
             saved_to: Cell::new(from),
             saved_changes: Cell::new(saved_changes),

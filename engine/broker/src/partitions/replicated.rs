@@ -44,6 +44,11 @@ impl HostedPartition {
         self.role.get()
     }
 
+    /// Whether it waits for `copying::refill`, and neither leads nor follows until then.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.role.get() == Role::Follows && self.producers.in_doubt.get()
+    }
+
     /// Is to the partition what the cluster's metadata says.
     pub(crate) fn obey<H: Host>(
         self: &Rc<Self>,
@@ -53,7 +58,7 @@ impl HostedPartition {
         placed: &PartitionImage,
         image: &MetadataImage,
     ) -> Change {
-        let leads = placed.leader == me;
+        let leads = placed.leader == me && !self.is_in_doubt();
         if !leads {
             let led = self.role.get() == Role::Leads;
             if led {

@@ -7,13 +7,14 @@ use crate::directory::tenant::Tenant;
 use crate::journal::journal::Journal;
 use crate::log::tail_cache::TailCache;
 use model::limits::{DISK_BLOCK_BYTES, INDEX_INTERVAL_BYTES};
-use model::{TopicId, TopicPartition};
+use model::{Offset, TopicId, TopicPartition};
 use runtime::budget::{Budget, Held};
 use runtime::buffer::{ChunkPool, DiskRange, SharedBytes};
 use runtime::{Slice, fs};
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -98,6 +99,8 @@ pub struct LogDir {
     /// not some in each of thousands of logs.
     pub(crate) piece_lists: RefCell<Vec<Vec<DiskRange>>>,
     pub(crate) shared_lists: RefCell<Vec<Vec<SharedBytes>>>,
+    /// Where reads have met damage last: the base offset of a segment, and positions in it.
+    pub(crate) rot: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
     /// What its logs wrote without a sync.
     pub(crate) sync_behind: Rc<SyncBehind>,
     /// A log that was opened put something in place that is not durable yet.
@@ -147,6 +150,7 @@ impl LogDir {
             windows: RefCell::new(ChunkPool::new(WINDOW_BYTES, WINDOWS_KEPT, 0)),
             piece_lists: RefCell::default(),
             shared_lists: RefCell::default(),
+            rot: RefCell::default(),
             sync_behind: SyncBehind::new(),
             owes_sync: Cell::new(false),
             was_cut_short: Cell::new(false),
@@ -188,6 +192,12 @@ impl LogDir {
     #[must_use]
     pub fn health(&self) -> &Arc<Health> {
         &self.health
+    }
+
+    /// Partitions that were `Log::is_rotten` here; they may be gone.
+    #[must_use]
+    pub fn rotten(&self) -> Vec<TopicPartition> {
+        self.rot.borrow().keys().copied().collect()
     }
 
     /// What is kept back for what frees space.

@@ -622,6 +622,7 @@ impl Log {
     }
 
     fn damaged_source(&self, scan: &Scan) -> StorageError {
+        self.home().rot.borrow_mut().insert(self.id, (scan.source.base, 0..=scan.position));
         let mut segment = LogSegment::new(scan.source.base);
         segment.compacted = scan.source.compacted;
         StorageError::Corrupt {

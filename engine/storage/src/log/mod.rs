@@ -15,6 +15,7 @@ pub mod moving;
 pub mod open;
 pub(crate) mod read;
 pub(crate) mod recovery;
+pub mod refill;
 pub mod retain;
 pub(crate) mod segment;
 pub(crate) mod segment_files;

@@ -417,6 +417,8 @@ impl Log {
         let written = state.written;
         assert_eq!(written.offset, state.synced.offset, "what is written was copied");
         state.segments[written.segment].allocated = u64::from(block_floor(written.position));
+        let rot = self.home().rot.borrow_mut().remove_entry(&self.id);
+        home.rot.borrow_mut().extend(rot);
         *self.home.borrow_mut() = Rc::clone(home);
     }
 }

@@ -161,7 +161,7 @@ impl Log {
 
     /// Whether a batch says the offset that is due, and the epoch that is known to have appended there. No checksum covers
     /// these: with a wrong one records would be hidden, or taken for those of another leader.
-    fn belongs_at(&self, batch: RecordBatch<'_>, due: Offset, has_gaps: bool) -> bool {
+    pub(super) fn belongs_at(&self, batch: RecordBatch<'_>, due: Offset, has_gaps: bool) -> bool {
         let base = batch.base_offset();
         if base != due && !(has_gaps && base > due) {
             return false;
@@ -202,6 +202,8 @@ impl Log {
     }
 
     pub(super) fn damaged(&self, index: usize, position: u64) -> StorageError {
+        let (base, at) = (self.state.borrow().segments[index].base, position as u32);
+        self.home().rot.borrow_mut().insert(self.id, (base, at..=at));
         StorageError::Corrupt {
             path: self.state.borrow().segments[index].log_path(&self.dir()),
             position,
@@ -471,7 +473,7 @@ impl Log {
 
 impl LogState {
     /// Where the bytes of a segment end that are in its file.
-    fn written_end(&self, index: usize) -> u32 {
+    pub(super) fn written_end(&self, index: usize) -> u32 {
         assert!(index < self.segments.len(), "a segment of this log");
         match index.cmp(&self.written.segment) {
             Ordering::Less => self.segments[index].end,

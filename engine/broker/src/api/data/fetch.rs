@@ -390,6 +390,10 @@ fn begin(
         copied.is_some() && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
     let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
     let checked = match diverging {
+        // It does not know what was aborted.
+        None if fetch.isolation_level == READ_COMMITTED && hosted.is_in_doubt() => {
+            Err(ErrorCode::NotLeaderOrFollower)
+        }
         None if hosted.role() == Role::Follows => {
             nearest::check_follower(shard, hosted, from, epoch)
         }
