@@ -25,6 +25,7 @@ mod sessions;
 mod shared;
 mod sharers;
 mod topics;
+mod visitors;
 mod wake_ups;
 mod world;
 

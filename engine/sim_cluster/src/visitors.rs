@@ -1,0 +1,254 @@
+//! The clients of a replicated cluster: producers of each kind, a group that commits, and readers.
+
+use crate::administrator::Administrator;
+use crate::controller_node::Node;
+use crate::leaders::{GROUP_KEY, Leaders, address_of};
+use crate::peer::one_record;
+use crate::readers::seen;
+use crate::shared::{Phase, Shared, name_of, tick};
+use model::{BatchBuilder, BrokerId, Compression, ErrorCode, Producer, ProducerId};
+use sim::history::{Operation, Outcome as Ended, Record, Send, Step};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
+
+/// Topics: name, partitions, copies, `min.insync.replicas`.
+pub(crate) const TOPICS: [(&str, i32, usize, i32); 2] = [("wide", 3, 3, 2), ("moving", 2, 2, 1)];
+pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
+
+/// Who decides about the cluster.
+#[derive(Clone)]
+pub(crate) enum Controllers {
+    /// A model of Apache Kafka's, on a machine of its own.
+    Model(Node),
+    /// The brokers themselves; the machine has an operator.
+    Own(Rc<Administrator>),
+}
+
+fn keep_send(shared: &Shared, process: u64, name: String, value: u64, offset: Option<i64>) {
+    shared.count(|outcome| {
+        outcome.sent += 1;
+        outcome.acknowledged += u64::from(offset.is_some());
+    });
+    let acknowledged = offset.is_some();
+    let send = Send { partition: name, value, offset, acknowledged, input: None };
+    let operations = vec![Operation::Send(send)];
+    shared.keep(Step { process, operations, end: Some(tick()), ..Step::default() });
+}
+
+fn any_partition(shared: &Shared) -> (&'static str, i32) {
+    let (topic, partitions, ..) = TOPICS[shared.below(2) as usize];
+    (topic, shared.below(partitions as u64) as i32)
+}
+
+/// Sends each record once, and gives it up if there is no answer.
+pub(crate) async fn write(shared: Rc<Shared>, process: u64, acks: i16) {
+    let mut leaders = Leaders::new(&shared);
+    while shared.is_troubled() {
+        let (topic, partition) = any_partition(&shared);
+        let value = shared.next_value();
+        shared.does(process, format!("writes {value} to {topic}-{partition}"));
+        let base = leaders.produce(topic, partition, acks, &one_record(value)).await;
+        keep_send(&shared, process, name_of(topic, partition), value, base);
+        shared.rest(8).await;
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}
+
+/// An idempotent producer: each record until it is there, and then the next.
+pub(crate) async fn write_in_order(shared: Rc<Shared>, process: u64) {
+    let mut leaders = Leaders::new(&shared);
+    let request = InitProducerIdRequest { transaction_timeout_ms: 1000, ..Default::default() };
+    let producer = loop {
+        let told: Option<InitProducerIdResponse> = leaders.any().ask(&request, 4).await;
+        match told.filter(|told| told.error_code == 0) {
+            Some(told) => {
+                break Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
+            }
+            None => shared.rest(20).await,
+        }
+    };
+    let mut sequences: BTreeMap<(&str, i32), i32> = BTreeMap::new();
+    while shared.is_troubled() {
+        let (topic, partition) = any_partition(&shared);
+        let value = shared.next_value();
+        let sequence = sequences.entry((topic, partition)).or_default();
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.set_producer(producer, *sequence, false);
+        *sequence += 1;
+        builder.push(0, None, Some(&value.to_be_bytes()), &[]);
+        let batch = builder.finish(Compression::None).to_vec();
+        let base = loop {
+            shared.does(process, format!("has {value} written to {topic}-{partition}"));
+            match leaders.produce(topic, partition, -1, &batch).await {
+                Some(base) => break base,
+                None => shared.rest(20).await,
+            }
+        };
+        keep_send(&shared, process, name_of(topic, partition), value, Some(base));
+        shared.rest(8).await;
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}
+
+/// Writes to several partitions at a time, all or nothing (KIP-890).
+pub(crate) async fn write_in_transactions(shared: Rc<Shared>, process: u64) {
+    let mut leaders = Leaders::new(&shared);
+    let id = format!("t-{process}");
+    while shared.is_troubled() {
+        let Some(mut producer) = leaders.init(&id).await else { continue };
+        let mut is_fenced = false;
+        while !is_fenced && shared.is_troubled() {
+            let mut step =
+                Step { process, transactional: true, start: Some(tick()), ..Step::default() };
+            let mut sequences: BTreeMap<(&str, i32), i32> = BTreeMap::new();
+            for _ in 0..=shared.below(3) {
+                let place = any_partition(&shared);
+                let sequence = sequences.entry(place).or_default();
+                let sent = leaders.send_in(&id, producer, *sequence, place, process).await;
+                *sequence += 1;
+                let (send, is_there) = sent;
+                step.operations.push(Operation::Send(send));
+                if !is_there {
+                    is_fenced = true;
+                    break;
+                }
+            }
+            let commits = !is_fenced && !shared.one_in(5);
+            step.commit = commits.then(tick);
+            step.outcome = Ended::Aborted;
+            if !is_fenced {
+                match leaders.end(&id, producer, commits, process).await {
+                    Some(next) => {
+                        producer = next;
+                        if commits {
+                            step.outcome = Ended::Committed;
+                        }
+                    }
+                    None => {
+                        is_fenced = true;
+                        if commits {
+                            step.outcome = Ended::Unknown;
+                        }
+                    }
+                }
+            }
+            shared.count(|outcome| match step.outcome {
+                Ended::Committed => outcome.committed += 1,
+                Ended::Aborted => outcome.aborted += 1,
+                Ended::Unknown => outcome.unknown += 1,
+            });
+            step.end = Some(tick());
+            shared.keep(step);
+            shared.rest(10).await;
+        }
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}
+
+/// Commits how far a group is, further each time: what was committed never goes back, whoever has the group. Who had it
+/// before, and has not heard that it went, may tell less, as Apache Kafka's brokers do.
+pub(crate) async fn commit_and_look(shared: Rc<Shared>, process: u64, controllers: Controllers) {
+    const GROUP: &str = "looks";
+    // As Java hashes a string.
+    let hash = GROUP.bytes().fold(0i32, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
+    let partition = hash.checked_abs().unwrap_or(0) % OFFSETS_PARTITIONS;
+    let coordinator = || match &controllers {
+        Controllers::Model(node) => {
+            node.controller.borrow().leader_of("__consumer_offsets", partition)
+        }
+        // An operator knows later who it is.
+        Controllers::Own(_) => None,
+    };
+    let (mut leaders, mut committed) = (Leaders::new(&shared), 0);
+    // What was sent on a connection that broke may come late, as it may to Apache Kafka.
+    let mut late = BTreeSet::new();
+    let place = (TOPICS[0].0, 0);
+    for next in 1.. {
+        if !shared.is_troubled() {
+            break;
+        }
+        shared.does(process, format!("commits {next}"));
+        if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
+            && peer.commit((GROUP, "", -1), place, next, 8).await.is_some()
+        {
+            committed = next;
+            shared.count(|outcome| outcome.commits += 1);
+        } else {
+            late.insert(next);
+        }
+        let before = coordinator();
+        if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
+            && let address = peer.address()
+            && let Some((ErrorCode::None, found)) = peer.committed(GROUP, place.0, place.1).await
+        {
+            let has_it = |id: BrokerId| address.ip() == address_of(id.0);
+            let is_current = before == coordinator() && before.is_some_and(has_it);
+            assert!(
+                found <= next && (committed <= found || late.contains(&found) || !is_current),
+                "{committed} was committed, and is {found}"
+            );
+        }
+        shared.rest(12).await;
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}
+
+/// Reads a topic as it grows, and to its end.
+pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, partitions: i32) {
+    let mut leaders = Leaders::new(&shared);
+    let mut positions = vec![0; partitions as usize];
+    loop {
+        let drains = shared.phase.get() == Phase::Reading;
+        let mut is_at_end = true;
+        for partition in 0..partitions {
+            let position = &mut positions[partition as usize];
+            shared.does(process, format!("reads {topic}-{partition} from {position}"));
+            let Some(got) = leaders.fetch(topic, partition, *position).await else {
+                is_at_end = false;
+                shared.rest(20).await;
+                continue;
+            };
+            *position = got.next;
+            is_at_end &= !drains || got.next >= leaders.end_of(topic, partition).await;
+            let records: Vec<Record> = seen(topic, &got);
+            if !records.is_empty() {
+                shared.count(|outcome| outcome.polled += records.len() as u64);
+                let poll = Operation::Poll { records, uncommitted: true, at: Some(tick()) };
+                let (operations, outcome) = (vec![poll], Ended::Committed);
+                shared.keep(Step { process, outcome, operations, ..Step::default() });
+            }
+        }
+        if drains && is_at_end {
+            break;
+        }
+        shared.rest(10).await;
+    }
+    shared.others.set(shared.others.get() - 1);
+}
+
+pub(crate) async fn read_whole(
+    shared: &Rc<Shared>,
+    leaders: &mut Leaders,
+    (topic, partition): (&str, i32),
+    known: Option<usize>,
+) -> Vec<(i64, u64)> {
+    let (mut records, mut position) = (Vec::new(), 0);
+    // Behind what is known there may be what is not committed yet: whoever leads alone tells no end then.
+    let end = match known {
+        Some(_) => i64::MAX,
+        None => leaders.end_of(topic, partition).await,
+    };
+    while position < end && known.is_none_or(|known| records.len() < known) {
+        shared.does(0, format!("reads all of {topic}-{partition} from {position}"));
+        match leaders.fetch_as(topic, partition, position, true).await {
+            Some(got) => {
+                records.extend(&got.records);
+                position = got.next;
+            }
+            None => shared.rest(20).await,
+        }
+    }
+    records
+}
