@@ -13,8 +13,6 @@ use wire::messages::{
     ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 
-pub(crate) const BROKERS: i32 = 3;
-
 /// Where a broker is.
 pub(crate) fn address_of(broker: i32) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, broker as u8))
@@ -32,12 +30,12 @@ pub(crate) struct Leaders {
 impl Leaders {
     pub(crate) fn new(shared: &Rc<Shared>) -> Self {
         let peer = |id| (id, Peer::at(shared, SocketAddr::new(address_of(id), 9092)));
-        let peers = (1..=BROKERS).map(peer).collect();
+        let peers = (1..=shared.brokers.get()).map(peer).collect();
         Self { shared: Rc::clone(shared), peers, known: BTreeMap::new(), latest: BTreeMap::new() }
     }
 
     pub(crate) fn any(&mut self) -> &mut Peer {
-        let id = 1 + self.shared.below(BROKERS as u64) as i32;
+        let id = 1 + self.shared.below(self.peers.len() as u64) as i32;
         self.peers.get_mut(&id).expect("one for each")
     }
 

@@ -7,7 +7,7 @@
 use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
-use crate::leaders::{BROKERS, Leaders, address_of};
+use crate::leaders::{Leaders, address_of};
 use crate::movers;
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use crate::visitors::{
@@ -18,7 +18,7 @@ use broker::config::Config;
 use broker::server::{self, Means};
 use model::{BrokerId, TopicId};
 use runtime::random::Random;
-use runtime::simulated::Disk;
+use runtime::simulated::{Disk, Link};
 use runtime::world::{MachineNumber, World};
 use runtime::{spawn, timer};
 use sim::history::{self, FinalRead};
@@ -37,8 +37,8 @@ const ENDING: Duration = Duration::from_secs(20);
 type Records = BTreeMap<String, Vec<(i64, u64)>>;
 
 /// The same port of all brokers.
-fn all_at(port: u16) -> String {
-    let all: Vec<String> = (1..=BROKERS).map(|id| format!("{}:{port}", address_of(id))).collect();
+fn all_at(brokers: i32, port: u16) -> String {
+    let all: Vec<String> = (1..=brokers).map(|id| format!("{}:{port}", address_of(id))).collect();
     all.join(",")
 }
 
@@ -61,6 +61,20 @@ struct Run {
     client: MachineNumber,
     /// Partitions move between directories: where no disk with records is lost.
     has_moves: bool,
+    brokers: i32,
+    wear: Wear,
+}
+
+/// What befalls the machines of a run beside `Run::trouble`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wear {
+    None,
+    /// Clocks are wrong; links and disks are slow.
+    Slowness,
+    /// Disks are full, or fail.
+    Refusals,
+    /// Bits of this broker's disk flip, and it is replaced. Of two brokers it could be all copies of a record.
+    Rot(i32),
 }
 
 /// Runs one world to its end; panics at a broken promise.
@@ -84,7 +98,7 @@ pub fn run_quorum(seed: u64) -> Outcome {
 fn run_under(seed: u64, own: bool) -> Outcome {
     let mut run = Run::new(seed, own);
     let began = run.world.now();
-    for broker in 1..=BROKERS {
+    for broker in 1..=run.brokers {
         run.start(broker);
     }
     run.wait("all brokers", |run| run.is_complete());
@@ -107,6 +121,7 @@ fn run_under(seed: u64, own: bool) -> Outcome {
         let ms = 5 + run.random.below(300);
         run.world.run_for(Duration::from_millis(ms));
         run.trouble();
+        run.wear_out();
     }
     run.finish();
     let anomalies = history::check(&run.shared.history.borrow());
@@ -126,11 +141,18 @@ fn run_under(seed: u64, own: bool) -> Outcome {
 impl Run {
     fn new(seed: u64, own: bool) -> Self {
         let mut random = Random::new(seed ^ 0x7265_706c_6963_6173);
+        let brokers = if own && seed % 7 == 6 { 5 } else { 3 };
+        let wear = match seed % 8 {
+            1 | 7 => Wear::Slowness,
+            5 => Wear::Refusals,
+            6 if own => Wear::Rot(1 + (seed % 3) as i32),
+            _ => Wear::None,
+        };
         let mut world = World::new(random.next_u64());
         let controller_machine = world.add_machine(CONTROLLER, Disk::default());
         let controllers = if own {
             let own = Rc::new(Administrator::default());
-            let (its, servers) = (Rc::clone(&own), all_at(9092));
+            let (its, servers) = (Rc::clone(&own), all_at(brokers, 9092));
             world.start(controller_machine, move || its.work(servers));
             Controllers::Own(own)
         } else {
@@ -149,10 +171,14 @@ impl Run {
                 ended: Rc::default(),
             }
         };
-        let members = (1..=BROKERS).map(member).collect();
+        let members = (1..=brokers).map(member).collect();
         let client = world.add_machine(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), Disk::default());
+        let shared = Shared::new(random.next_u64());
+        shared.brokers.set(brokers);
         Self {
-            shared: Shared::new(random.next_u64()),
+            shared,
+            brokers,
+            wear,
             world,
             random,
             controllers,
@@ -170,7 +196,7 @@ impl Run {
             Controllers::Model(_) => ("broker", format!("{CONTROLLER}:{PORT}"), String::new()),
             Controllers::Own(_) => {
                 let at = format!(",CONTROLLER://{}:{PORT}", address_of(broker));
-                ("broker,controller", all_at(PORT), at)
+                ("broker,controller", all_at(self.brokers, PORT), at)
             }
         };
         let settings = [
@@ -199,12 +225,13 @@ impl Run {
         let pairs = settings.map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
         config.journal_bytes = 512 * 1024;
+        let disks_fail = self.wear == Wear::Refusals;
         let means = Means {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             cpus: Vec::new(),
             memory_dir: self.random.one_in(2).then(|| "/memory".into()),
-            on_no_directory: Arc::new(|| panic!("no disk fails")),
+            on_no_directory: Arc::new(move || assert!(disks_fail, "no disk fails")),
         };
         let member = &mut self.members[broker as usize - 1];
         (member.stop, member.ended) = (Rc::default(), Rc::default());
@@ -222,7 +249,7 @@ impl Run {
 
     /// Every broker is there and may lead.
     fn is_complete(&self) -> bool {
-        let all = BROKERS as usize;
+        let all = self.brokers as usize;
         match &self.controllers {
             Controllers::Model(node) => {
                 let controller = node.controller.borrow();
@@ -239,7 +266,7 @@ impl Run {
         let votes = own.votes.borrow();
         let is_new = |(id, lost): (i32, TopicId)| votes.get(&id).is_some_and(|disk| *disk != lost);
         let changes = |wanted: &Wanted| matches!(wanted, Wanted::Vote(..));
-        votes.len() == BROKERS as usize
+        votes.len() == self.brokers as usize
             && self.lost_log.is_none_or(is_new)
             && !own.wanted.borrow().iter().any(changes)
     }
@@ -316,7 +343,7 @@ impl Run {
         shared.others.set(3);
         let (controllers, has_moves) = (self.controllers.clone(), self.has_moves);
         self.world.start(self.client, move || async move {
-            for broker in (1..=BROKERS).filter(|_| has_moves) {
+            for broker in (1..=shared.brokers.get()).filter(|_| has_moves) {
                 spawn(movers::move_on(Rc::clone(&shared), (address_of(broker), 9092).into()));
             }
             spawn(write(Rc::clone(&shared), 1, -1));
@@ -336,12 +363,12 @@ impl Run {
     }
 
     fn trouble(&mut self) {
-        for broker in 0..BROKERS as usize {
+        for broker in 0..self.brokers as usize {
             if self.random.one_in(2) {
                 self.heal(broker);
             }
         }
-        let broker = 1 + self.random.below(BROKERS as u64) as i32;
+        let broker = 1 + self.random.below(self.brokers as u64) as i32;
         let machine = self.members[broker as usize - 1].machine;
         match self.random.below(20) {
             0..5 => {
@@ -351,9 +378,10 @@ impl Run {
             }
             5..8 => {
                 let is_of_all = matches!(self.controllers, Controllers::Own(_));
-                let others = if is_of_all && self.random.one_in(3) { BROKERS } else { 1 };
+                let others = if is_of_all && self.random.one_in(3) { self.brokers } else { 1 };
                 // One after the other, in no time: nobody can tell what the others lost.
-                let all: Vec<i32> = (0..others).map(|n| 1 + (broker - 1 + n) % BROKERS).collect();
+                let all: Vec<i32> =
+                    (0..others).map(|n| 1 + (broker - 1 + n) % self.brokers).collect();
                 for one in &all {
                     self.world.cut_power(self.members[*one as usize - 1].machine);
                     self.shared.count(|outcome| outcome.power_cuts += 1);
@@ -375,7 +403,7 @@ impl Run {
                 let other = match self.random.below(4) {
                     0 => self.controller_machine,
                     1 => self.client,
-                    _ => self.members[broker as usize % BROKERS as usize].machine,
+                    _ => self.members[broker as usize % self.brokers as usize].machine,
                 };
                 self.world.cut_link(machine, other, true);
                 self.world.cut_link(other, machine, self.random.one_in(2));
@@ -383,7 +411,7 @@ impl Run {
             }
             15..18 => self.elect_others(),
             _ => {
-                let to = [broker, broker % BROKERS + 1];
+                let to = [broker, broker % self.brokers + 1];
                 let partition = self.random.below(2) as i32;
                 match &self.controllers {
                     Controllers::Model(node) => {
@@ -404,6 +432,117 @@ impl Run {
         }
     }
 
+    fn wear_out(&mut self) {
+        if self.wear == Wear::None || self.random.one_in(2) {
+            return;
+        }
+        let any = 1 + self.random.below(self.brokers as u64) as i32;
+        match self.wear {
+            Wear::None => {}
+            Wear::Slowness => self.slow_down(any),
+            Wear::Refusals => self.refuse_writes(any),
+            Wear::Rot(broker) => self.rot(broker),
+        }
+    }
+
+    fn slow_down(&mut self, broker: i32) {
+        const DAY_MS: i64 = 24 * 3600 * 1000;
+        let Member { machine, disk, .. } = &self.members[broker as usize - 1];
+        match self.random.below(3) {
+            0 => disk.set_slowness(self.random.below(600)),
+            1 => {
+                let most = Duration::from_micros(300 + self.random.below(80_000));
+                let bytes_per_ms = 20 + self.random.below(5_000);
+                let link = Link { delay: (Duration::from_micros(100), most), bytes_per_ms };
+                let other = self.members[(broker % self.brokers) as usize].machine;
+                self.world.set_link(*machine, other, link);
+            }
+            _ => {
+                let offset_ms = self.random.below(4 * DAY_MS as u64) as i64 - 2 * DAY_MS;
+                self.world.set_clock(
+                    *machine,
+                    offset_ms,
+                    self.random.below(20_000) as i64 - 10_000,
+                );
+            }
+        }
+    }
+
+    /// A broker gets over a full disk by itself, unless it was starting. After one that failed it is started again.
+    fn refuse_writes(&mut self, broker: i32) {
+        const EIO: i32 = 5;
+        let Member { machine, disk, ended, .. } = &self.members[broker as usize - 1];
+        let fails = self.random.one_in(2);
+        if fails {
+            disk.set_failing(Some(EIO));
+            self.shared.count(|outcome| outcome.disks_failed += 1);
+        } else {
+            disk.set_capacity(Some(0));
+            self.shared.count(|outcome| outcome.disks_full += 1);
+        }
+        self.world.run_for(Duration::from_millis(self.random.below(700)));
+        disk.set_failing(None);
+        disk.set_capacity(None);
+        self.world.run_for(Duration::from_millis(100));
+        if fails || ended.borrow().is_some() {
+            match self.random.one_in(2) {
+                true => self.world.kill(*machine),
+                false => self.world.cut_power(*machine),
+            }
+            self.begin_again(broker);
+        }
+    }
+
+    /// Takes from a broker that is in sync what others have, too.
+    fn rot(&mut self, broker: i32) {
+        let Member { machine, disk, .. } = &self.members[broker as usize - 1];
+        let (machine, disk) = (*machine, disk.clone());
+        let of_journal = self.random.one_in(4);
+        let mut files = disk.files();
+        files.retain(|(path, _)| match of_journal {
+            true => path.starts_with("/data/journal"),
+            false => path.starts_with("/data") && path.extension().is_some_and(|end| end == "log"),
+        });
+        let any_byte = |_| {
+            let (path, _) = files.get(self.random.below(files.len().max(1) as u64) as usize)?;
+            let at = self.random.below(16 * 1024);
+            disk.byte_at(path, at).filter(|byte| *byte != 0).map(|_| (path, at))
+        };
+        // Chosen before all have it.
+        let place = (0..200).find_map(any_byte);
+        (0..self.members.len()).for_each(|number| self.heal(number));
+        self.until_whole_for(Duration::from_millis(600));
+        match place.filter(|(path, at)| disk.byte_at(path, *at).is_some()) {
+            Some((path, at)) if !self.random.one_in(4) => {
+                disk.flip_bit(path, at, self.random.below(8) as u8);
+                self.shared.count(|outcome| outcome.bits_flipped += 1);
+                if self.random.one_in(2) && !of_journal {
+                    return;
+                }
+                self.world.kill(machine);
+            }
+            _ => {
+                self.world.cut_power(machine);
+                disk.lose(Path::new("/data"));
+                self.shared.count(|outcome| outcome.disks_lost += 1);
+            }
+        }
+        self.start(broker);
+        // Who leaves before the controllers have heard of it leaves this one as the last that had everything.
+        self.world.run_for(Duration::from_millis(1_500));
+    }
+
+    /// What an operator sees may be old.
+    fn until_whole_for(&mut self, time: Duration) {
+        let since = Cell::new(self.world.now());
+        self.wait("all copies, for a while", |run| {
+            if !run.is_complete() || !run.is_whole() {
+                since.set(run.world.now());
+            }
+            run.world.now() >= since.get() + time
+        });
+    }
+
     fn begin_again(&mut self, broker: i32) {
         let ms = self.random.below(600);
         self.world.run_for(Duration::from_millis(ms));
@@ -417,9 +556,9 @@ impl Run {
     fn lose_something(&mut self, broker: i32) {
         let (id, disk) = (BrokerId(broker), &self.members[broker as usize - 1].disk);
         let Controllers::Model(node) = &self.controllers else {
-            // The other two have all that it had.
+            // The others have all that it had.
             let others = self.members.iter().filter(|member| self.world.is_running(member.machine));
-            let is_alone = others.count() == BROKERS as usize - 1;
+            let is_alone = others.count() == self.brokers as usize - 1;
             if is_alone && let Some(lost) = self.may_lose_vote(broker) {
                 self.lost_log = Some((broker, lost));
                 disk.lose(Path::new("/metadata"));
@@ -447,12 +586,14 @@ impl Run {
         for other in all.into_iter().filter(|other| *other != machine) {
             self.world.cut_link(machine, other, false);
             self.world.cut_link(other, machine, false);
+            self.world.set_link(machine, other, Link::default());
         }
+        self.members[broker].disk.set_slowness(0);
     }
 
     /// Nothing goes wrong from here on: all copies are whole again, and whoever leads has the same.
     fn finish(&mut self) {
-        (0..BROKERS as usize).for_each(|broker| self.heal(broker));
+        (0..self.brokers as usize).for_each(|broker| self.heal(broker));
         self.shared.phase.set(Phase::Ending);
         self.wait("what was begun", |run| run.shared.senders.get() == 0);
         self.wait("what was sent", |run| !run.world.has_last_words());
@@ -463,7 +604,7 @@ impl Run {
         self.shared.phase.set(Phase::Reading);
         self.wait("what is to be read", |run| run.shared.others.get() == 0);
         let mut all = Records::new();
-        for _ in 0..BROKERS {
+        for _ in 0..self.brokers {
             let read = self.read_all();
             for (partition, records) in &read {
                 // One that its producer has given up may still be worked off, and come behind the others.
@@ -490,7 +631,7 @@ impl Run {
 
     /// A broker that starts while all others are down shows what was committed, although it may take nothing new.
     fn read_from_one_alone(&mut self, node: &Node, committed: &Records) {
-        let (topic, last) = (&TOPICS[..1], BrokerId(BROKERS));
+        let (topic, last) = (&TOPICS[..1], BrokerId(self.brokers));
         let leads_all = |_: &Self| {
             let controller = node.controller.borrow();
             let mut topics = controller.cluster.topics.values();
@@ -499,20 +640,13 @@ impl Run {
         };
         // A fetch that waits may not name a partition that has moved to its leader; the next one tells that leader how far the
         // follower is, and the one after that is told what is committed by now.
-        let is_whole = |run: &Self| run.is_whole();
-        loop {
-            self.wait("all copies again", is_whole);
-            self.world.run_for(Duration::from_millis(1_700));
-            if is_whole(self) {
-                break;
-            }
-        }
-        for broker in 0..BROKERS as usize - 1 {
+        self.until_whole_for(Duration::from_millis(1_700));
+        for broker in 0..self.brokers as usize - 1 {
             self.world.kill(self.members[broker].machine);
         }
         self.wait("one alone", leads_all);
         self.world.run_for(Duration::from_millis(500));
-        self.world.kill(self.members[BROKERS as usize - 1].machine);
+        self.world.kill(self.members[self.brokers as usize - 1].machine);
         self.start(last.0);
         let read = self.read(topic, committed.clone());
         assert!(read.iter().all(|(partition, records)| *records == committed[partition]));
@@ -520,10 +654,10 @@ impl Run {
 
     /// All machines lose power at once: leaders come back by themselves, with all that was committed.
     fn read_after_a_power_cut(&mut self, committed: &Records) {
-        for broker in 0..BROKERS as usize {
+        for broker in 0..self.brokers as usize {
             self.world.cut_power(self.members[broker].machine);
         }
-        for broker in 1..=BROKERS {
+        for broker in 1..=self.brokers {
             let ms = self.random.below(400);
             self.world.run_for(Duration::from_millis(ms));
             self.start(broker);

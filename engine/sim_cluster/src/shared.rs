@@ -40,6 +40,9 @@ pub struct Outcome {
     pub kills: u64,
     pub power_cuts: u64,
     pub disks_lost: u64,
+    pub disks_full: u64,
+    pub disks_failed: u64,
+    pub bits_flipped: u64,
     /// Controllers that had no vote for a while.
     pub votes_taken: u64,
     pub stops: u64,
@@ -80,6 +83,9 @@ impl Outcome {
         self.kills += other.kills;
         self.power_cuts += other.power_cuts;
         self.disks_lost += other.disks_lost;
+        self.disks_full += other.disks_full;
+        self.disks_failed += other.disks_failed;
+        self.bits_flipped += other.bits_flipped;
         self.votes_taken += other.votes_taken;
         self.stops += other.stops;
         self.pauses += other.pauses;
@@ -117,6 +123,8 @@ pub(crate) struct Shared {
     pub(crate) history: RefCell<History>,
     pub(crate) outcome: RefCell<Outcome>,
     pub(crate) phase: Cell<Phase>,
+    /// How many the cluster has.
+    pub(crate) brokers: Cell<i32>,
     values: Cell<u64>,
     /// Clients of each kind that have not come to their end.
     pub(crate) senders: Cell<usize>,
@@ -133,6 +141,7 @@ impl Shared {
             history: RefCell::default(),
             outcome: RefCell::default(),
             phase: Cell::new(Phase::Troubled),
+            brokers: Cell::new(1),
             values: Cell::new(0),
             senders: Cell::new(0),
             workers: Cell::new(0),

@@ -11,6 +11,10 @@ fn quorum_guarantees_hold() {
             total.acknowledged > 1_000 && total.polled > 2_000 && total.moved > 20,
             "{total:?}"
         );
+        assert!(
+            total.bits_flipped > 0 && total.disks_full > 0 && total.disks_failed > 0,
+            "{total:?}"
+        );
         assert!(total.kills > 30 && total.power_cuts > 20 && total.stops > 10, "{total:?}");
     }
 }
