@@ -482,7 +482,7 @@ impl IntervalLog {
         let (at, long) = (from.since(self.start), now.since(from));
         if let Ok(mut log) = writer.begin_log_with(&mut entry, &mut serializer) {
             let (at, long) = (Duration::from_nanos(at), Duration::from_nanos(long));
-            let _ = log.write_histogram(latency.inner(), at, long, None);
+            let _ = log.write_histogram(&latency.inner(), at, long, None);
         }
         self.file.append(&entry);
     }

@@ -2,6 +2,7 @@
 
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
+use std::borrow::Cow;
 
 /// Largest value; a larger one is counted here and reported.
 const MAX_NS: u64 = 3_600_000_000_000;
@@ -18,10 +19,16 @@ pub(crate) const PERCENTILES: [(&str, f64); 6] = [
     ("p99.99", 99.99),
 ];
 
+/// So many values are kept as they are, and up to four times that.
+const FEW: u64 = 1024;
+
 /// A histogram of nanoseconds.
 #[derive(Clone)]
 pub(crate) struct Latency {
-    histogram: Histogram<u64>,
+    /// Values and their counts, until they are worth a histogram. To make and add up 100 KB for each of hundreds of
+    /// producers, each second, would hold up their thread, and count as the cluster's latency.
+    few: Vec<(u64, u64)>,
+    histogram: Option<Histogram<u64>>,
     clamped: u64,
     /// Values that ended without their event: the true one is at least what was counted.
     open: u64,
@@ -44,9 +51,7 @@ fn bucket_of(ns: u64) -> u64 {
 
 impl Default for Latency {
     fn default() -> Self {
-        // It grows with its largest value: each of a thousand producers has several.
-        let histogram = Histogram::new(3).expect("three digits are valid");
-        Self { histogram, clamped: 0, open: 0, open_min: u64::MAX }
+        Self { few: Vec::new(), histogram: None, clamped: 0, open: 0, open_min: u64::MAX }
     }
 }
 
@@ -57,7 +62,20 @@ impl Latency {
             self.clamped += n;
         }
         let value = ns.clamp(1, MAX_NS);
-        self.histogram.record_n(value, n).expect("clamped into the bounds");
+        if let Some(histogram) = &mut self.histogram {
+            return histogram.record_n(value, n).expect("clamped into the bounds");
+        }
+        self.few.push((value, n));
+        // By chance, so that those who count at one rate do not come to it at one moment.
+        if self.few.len() as u64 > FEW + self.few[0].0 % (3 * FEW) {
+            self.whole();
+        }
+    }
+
+    fn whole(&mut self) -> &mut Histogram<u64> {
+        let histogram = self.histogram.take().unwrap_or_else(|| self.inner().into_owned());
+        self.few = Vec::new();
+        self.histogram.insert(histogram)
     }
 
     /// Counts one value, joined with those before it that fall into the same bucket: neighbours of a
@@ -88,14 +106,18 @@ impl Latency {
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
-        self.histogram.add(&other.histogram).expect("equal bounds");
+        other.few.iter().for_each(|(value, n)| self.record(*value, *n));
+        if let Some(histogram) = &other.histogram {
+            self.whole().add(histogram).expect("equal bounds");
+        }
         self.clamped += other.clamped;
         self.open += other.open;
         self.open_min = self.open_min.min(other.open_min);
     }
 
     pub(crate) fn count(&self) -> u64 {
-        self.histogram.len()
+        let of_few = || self.few.iter().map(|(_, n)| n).sum();
+        self.histogram.as_ref().map_or_else(of_few, Histogram::len)
     }
 
     pub(crate) fn clamped(&self) -> u64 {
@@ -122,20 +144,28 @@ impl Latency {
 
     /// As HdrHistogram's tools find it: 99.9 / 100 is a little more than 0.999, which would be the next rank.
     fn at_percentile(&self, percentile: f64) -> f64 {
-        self.histogram.value_at_quantile((percentile / 100.0).next_down()) as f64 / 1e6
+        self.inner().value_at_quantile((percentile / 100.0).next_down()) as f64 / 1e6
     }
 
     /// `None` of nothing.
     pub(crate) fn mean_ms(&self) -> Option<f64> {
-        (self.count() > 0).then(|| self.histogram.mean() / 1e6)
+        (self.count() > 0).then(|| self.inner().mean() / 1e6)
     }
 
     pub(crate) fn max_ms(&self) -> f64 {
-        self.histogram.max() as f64 / 1e6
+        self.inner().max() as f64 / 1e6
     }
 
-    pub(crate) fn inner(&self) -> &Histogram<u64> {
-        &self.histogram
+    pub(crate) fn inner(&self) -> Cow<'_, Histogram<u64>> {
+        if let Some(histogram) = &self.histogram {
+            return Cow::Borrowed(histogram);
+        }
+        // It grows with its largest value.
+        let mut histogram = Histogram::new(3).expect("three digits are valid");
+        for (value, n) in &self.few {
+            histogram.record_n(*value, *n).expect("clamped into the bounds");
+        }
+        Cow::Owned(histogram)
     }
 
     /// The curve as (percentile, ms): steps that halve what is left, eight to each half, as far as
@@ -160,7 +190,7 @@ impl Latency {
     /// Counts below each of these edges (ms, rising), and at last those above all.
     pub(crate) fn counts_between(&self, edges_ms: &[f64]) -> Vec<u64> {
         let mut counts = vec![0; edges_ms.len() + 1];
-        for value in self.histogram.iter_recorded() {
+        for value in self.inner().iter_recorded() {
             let ms = value.value_iterated_to() as f64 / 1e6;
             counts[edges_ms.partition_point(|edge| *edge <= ms)] += value.count_at_value();
         }
@@ -173,7 +203,7 @@ impl serde::Serialize for Latency {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut bytes = Vec::new();
         V2Serializer::new()
-            .serialize(&self.histogram, &mut bytes)
+            .serialize(&self.inner(), &mut bytes)
             .map_err(|error| serde::ser::Error::custom(format!("{error:?}")))?;
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         (hex, self.clamped, self.open, self.open_min).serialize(serializer)
@@ -191,7 +221,7 @@ impl<'de> serde::Deserialize<'de> for Latency {
             .deserialize(&mut &bytes[..])
             .map_err(|error| D::Error::custom(format!("no histogram: {error:?}")))?;
         let mut latency = Self { clamped, open, open_min, ..Self::default() };
-        latency.histogram.add(&read).map_err(|error| D::Error::custom(format!("{error:?}")))?;
+        latency.whole().add(&read).map_err(|error| D::Error::custom(format!("{error:?}")))?;
         Ok(latency)
     }
 }
@@ -211,6 +241,26 @@ mod tests {
         assert_eq!(latency.percentile_ms(99.9), None);
         latency.record(u64::MAX, 2);
         assert_eq!((latency.clamped(), latency.count()), (2, 1002));
+    }
+
+    #[test]
+    fn a_few_values_take_no_histogram_and_count_as_any_other() {
+        let (mut sum, mut whole) = (Latency::default(), Latency::default());
+        whole.whole();
+        for second in 1..=400 {
+            let mut interval = Latency::default();
+            for ns in (1..=25).map(|n| n * second * 7_919) {
+                interval.record(ns, 2);
+                whole.record(ns, 2);
+            }
+            assert!(interval.histogram.is_none());
+            sum.add(&interval);
+            assert_eq!(
+                (sum.count(), sum.percentile_ms(50.0)),
+                (second * 50, whole.percentile_ms(50.0))
+            );
+        }
+        assert!(sum.few.is_empty() && sum.curve() == whole.curve());
     }
 
     #[test]
@@ -277,7 +327,7 @@ mod tests {
             joined.record_run(&mut run);
         }
         assert_eq!(joined.count(), single.count());
-        assert!(joined.histogram == single.histogram, "bucket by bucket");
+        assert!(joined.inner() == single.inner(), "bucket by bucket");
     }
 
     #[test]
