@@ -227,7 +227,7 @@ impl Log {
         let entry = Entry { kind, partition, at, end, len, crc: 0 };
         let mut bytes = self.home().shared_lists.borrow_mut().pop().unwrap_or_default();
         segment.share_cached(from.position, segment.end, &mut bytes);
-        let behind = state.lags().then_some(from);
+        let behind = state.lags(self.gathers(&state)).then_some(from);
         assert!(to.offset > from.offset, "bytes that are journaled hold records");
         let bytes_are_all = || bytes.iter().map(|piece| piece.len()).sum::<usize>() == len as usize;
         assert!(bytes.len() > 8 || bytes_are_all(), "an entry's pieces are its bytes");
@@ -270,7 +270,7 @@ impl Log {
         let Some(behind) = behind else { return handed.await };
         let index = behind.segment;
         let from = self.state.borrow().written.position;
-        // Once in 64 KiB of the log: not in the flush's own state, of which every log has one.
+        // Once in 64 KiB of the log at most: not in the flush's own state, of which every log has one.
         let moved_on = Box::pin(async {
             let file = self.file_for_writing(index).await?;
             self.make_room(index, &file, behind.position).await?;

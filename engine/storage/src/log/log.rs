@@ -30,6 +30,8 @@ use std::time::Duration;
 
 /// What only memory that outlives the process holds is written once it is so much, or so old.
 const WRITTEN_BYTES: u32 = SLAB_BYTES as u32;
+/// Of what nobody waits for a busy log writes up to so many times as much at once: a write costs wake-ups, whatever its size.
+const GATHERS_MAX: u64 = 4;
 const WRITTEN_AFTER: Duration = Duration::from_millis(500);
 
 /// How far the disk is.
@@ -327,7 +329,16 @@ impl Log {
             && state.durable().offset < state.log_end
             && clock::now() >= state.sync_retry_at;
         let is_new = state.safe().offset < state.log_end;
-        !state.offline && (is_new || owes_sync || state.lags() || state.keeps_much())
+        let times = self.gathers(&state);
+        !state.offline && (is_new || owes_sync || state.lags(times) || state.keeps_much(times))
+    }
+
+    /// How many times the least that is worth a write it gathers: a small part of its memory, and of the space that it
+    /// has taken.
+    pub(super) fn gathers(&self, state: &LogState) -> u32 {
+        let allocated = state.segments[state.written.segment].allocated;
+        let bytes = (self.home.borrow().cache.share_bytes() as u64).min(allocated) / 8;
+        (bytes / u64::from(WRITTEN_BYTES)).clamp(1, GATHERS_MAX) as u32
     }
 
     /// When what a full disk did not let be synced is tried again, if there is such.
@@ -703,18 +714,18 @@ impl LogState {
     }
 
     /// Whether so much is in memory alone that it is worth a write.
-    fn keeps_much(&self) -> bool {
+    fn keeps_much(&self, times: u32) -> bool {
         self.keeps()
-            && self.kept.position >= self.written.position + WRITTEN_BYTES
+            && self.kept.position >= self.written.position + times * WRITTEN_BYTES
             && clock::now() >= self.lag_retry_at
     }
 
     /// Whether enough journaled bytes wait for their segment to be worth a write.
-    pub(crate) fn lags(&self) -> bool {
+    pub(crate) fn lags(&self, times: u32) -> bool {
         let durable = self.durable();
         assert!(self.synced.offset <= durable.offset, "what is synced is durable");
         durable.segment == self.written.segment
-            && durable.position >= self.written.position + BULK_BYTES
+            && durable.position >= self.written.position + times * BULK_BYTES
             && clock::now() >= self.lag_retry_at
     }
 

@@ -98,9 +98,14 @@ impl TailCache {
         })
     }
 
+    /// What each log may hold so that half is left.
+    pub(crate) fn share_bytes(&self) -> usize {
+        self.budget_bytes / 2 / (self.holders.get() + 1)
+    }
+
     /// The class of a slab that is to take `bytes`: a fair share, or larger if one batch needs it.
     fn class_for(&self, bytes: usize) -> usize {
-        let share = self.budget_bytes / 2 / (self.holders.get() + 1);
+        let share = self.share_bytes();
         let fits = |class: &usize| *class >= bytes;
         let fair = CLASSES.iter().rposition(|class| *class <= share).unwrap_or(0);
         assert!(share <= self.budget_bytes, "a share is a part");
