@@ -26,11 +26,13 @@ const OPEN_FILES_MAX: usize = 2_000;
 const KEPT_OPEN_MAX: usize = 64;
 
 /// Most bytes one read takes from disk, unless the first batch is larger.
-pub(crate) const DISK_READ_BYTES: usize = 512 * 1024;
+pub(crate) const DISK_READ_BYTES: usize = 1024 * 1024;
 /// With what lies between it and the index's entry, in whole blocks.
 pub(crate) const WINDOW_BYTES: usize =
     DISK_READ_BYTES + INDEX_INTERVAL_BYTES as usize + DISK_BLOCK_BYTES;
 pub(crate) const WINDOWS_KEPT: usize = 16;
+/// A read of so much is large: its memory is used again, and it ends with a batch.
+pub(crate) const LARGE_READ_BYTES: usize = 256 * 1024;
 
 /// Whether a directory still takes writes; shared by all shards.
 pub struct Health {

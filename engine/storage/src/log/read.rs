@@ -1,7 +1,7 @@
 //! Reading a log from disk: by offset, by time, and loading the index that both need.
 
 use crate::StorageError;
-use crate::directory::log_dir::{DISK_READ_BYTES, WINDOW_BYTES, WINDOWS_KEPT};
+use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES, WINDOWS_KEPT};
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::log::{Log, LogState, Read, TimestampOffset, block_floor, open_file};
 use crate::log::recovery::{Walk, walk};
@@ -62,7 +62,7 @@ impl Drop for Reading<'_> {
 }
 
 impl Log {
-    /// Reads from disk what `read_cached` missed; same arguments, at most 512 KiB at once unless
+    /// Reads from disk what `read_cached` missed; same arguments, at most 1 MiB at once unless
     /// the first batch is larger.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ impl Log {
             return Ok(ReadOnce { bytes, has_records: true, next: below });
         }
         let SearchFrom { start, begins_at, has_gaps, end } = self.search_from(index, offset);
-        let mut window = bytes_max.min(DISK_READ_BYTES) + INDEX_INTERVAL_BYTES as usize;
+        let mut window = self.window_from(index, start, bytes_max);
         loop {
             let bytes = self.read_window(index, start, window.min((end - start) as usize)).await?;
             let (mut at, mut first, mut stop) = (0, None, 0);
@@ -186,6 +186,20 @@ impl Log {
         }
     }
 
+    /// How much to read from an index entry on. What is read of a batch that is not whole is read again.
+    fn window_from(&self, index: usize, start: u32, bytes_max: usize) -> usize {
+        let window = bytes_max.min(DISK_READ_BYTES) + INDEX_INTERVAL_BYTES as usize;
+        let state = self.state.borrow();
+        assert!(start <= state.segments[index].end, "a read begins in its segment");
+        let entries = state.segments[index].index.as_ref().map_or(&[][..], SegmentIndex::entries);
+        let behind = &entries[entries.partition_point(|entry| entry.position <= start)..];
+        let within = behind.partition_point(|entry| (entry.position - start) as usize <= window);
+        match (1..behind.len()).contains(&within) && window >= LARGE_READ_BYTES {
+            true => (behind[within - 1].position - start) as usize,
+            false => window,
+        }
+    }
+
     /// Where reading may go on behind a batch at or after `offset` that cannot be read: never before `offset`, at most
     /// an index entry's interval further than it must be.
     pub async fn behind_damage(&self, offset: Offset) -> Offset {
@@ -239,7 +253,7 @@ impl Log {
         let from = block_floor(position);
         let skip = (position - from) as usize;
         let bytes = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
-        let (home, is_window) = (self.home(), (WINDOW_BYTES / 2..=WINDOW_BYTES).contains(&bytes));
+        let (home, is_window) = (self.home(), (LARGE_READ_BYTES..=WINDOW_BYTES).contains(&bytes));
         let kept = is_window.then(|| home.windows.borrow_mut().take_retired()).flatten();
         let writer = kept.unwrap_or_else(|| {
             ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes })
