@@ -80,6 +80,17 @@ struct Taken {
     failures: u64,
 }
 
+impl Taken {
+    /// The end of a copy, if it is not durable: it is synced soon.
+    fn unsynced(Wanted { id, hosted, .. }: &Wanted) -> Option<Self> {
+        let (end, failures) = (hosted.log.log_end(), hosted.failures());
+        (hosted.log.flushed().durable < end).then(|| {
+            hosted.sync_soon(end);
+            Self { id: *id, hosted: Rc::clone(hosted), end, failures }
+        })
+    }
+}
+
 /// What a fetch came to.
 enum Answer {
     Came(SharedBytes),
@@ -189,10 +200,6 @@ impl Copier {
     /// What the next request is to name.
     async fn changes(&mut self) -> Result<Changes, String> {
         let is_replica = self.manner == Manner::Replica;
-        if is_replica {
-            // What it asks for next tells its leader that it has all before: for good.
-            self.until_durable().await;
-        }
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
         self.session.touched.extend(self.rests.keys().chain(&self.behind));
@@ -207,6 +214,8 @@ impl Copier {
             }
         } else {
             wanted = self.wanted(now);
+            // It may have made up with another leader meanwhile.
+            wanted.iter().for_each(|one| _ = self.behind.remove(&one.id));
         }
         // A leader tells its replicas with each fetch where they part from it.
         if !is_replica {
@@ -214,6 +223,16 @@ impl Copier {
             wanted.retain(|one| self.agreed.contains_key(&one.id));
         }
         for one in wanted {
+            if one.hosted.log.sync_retry_at().is_some() {
+                // Its disk is full: the others do not wait for that.
+                self.rest(one.id);
+                self.session.forget(one.id, &mut changes);
+                continue;
+            }
+            if is_replica && !self.behind.contains(&one.id) {
+                // It was copied from the leader before, or appended while this one led.
+                self.taken.extend(Taken::unsynced(&one));
+            }
             let from = self.from(&one);
             self.session.ask(one, from, &mut changes);
         }
@@ -351,7 +370,14 @@ impl Copier {
 
     async fn fetch(&mut self) -> Result<(), String> {
         let version = self.connection.version(ApiKey::Fetch, ApiKey::Fetch.api().version_max)?;
+        if self.is_awaited() {
+            self.until_durable().await;
+        }
         let changes = self.changes().await?;
+        if self.is_awaited() {
+            self.session.begin_anew();
+            return Ok(());
+        }
         if self.session.asked.is_empty() {
             self.session.begin_anew();
             timer::sleep(Duration::from_millis(100)).await;
@@ -383,6 +409,13 @@ impl Copier {
         let by_name = changes.asked.iter().filter(|_| version < BY_ID).map(|asked| &asked.one);
         let names = by_name.map(|one| (&*one.topic, one.id.topic_id)).collect();
         self.take_all(&got, &names).await
+    }
+
+    /// Whether a sync must come before the next fetch, which tells a leader that this replica has all before: for good. Who
+    /// lacks committed records is not counted on, and asks while it syncs.
+    fn is_awaited(&self) -> bool {
+        self.manner == Manner::Replica
+            && self.taken.iter().any(|one| !self.behind.contains(&one.id))
     }
 
     fn has_sessions(&self, version: i16) -> bool {

@@ -257,6 +257,12 @@ impl HostedPartition {
         self.durable_wanted.set(self.durable_wanted.get().max(end));
     }
 
+    /// Has everything below `end` made durable.
+    pub(crate) fn sync_soon(&self, end: Offset) {
+        self.want_durable(end);
+        self.log.changed().notify();
+    }
+
     /// Puts a batch at the log's end, to be made safe soon; returns its base offset.
     fn enter<H: Host>(
         self: &Rc<Self>,
@@ -312,8 +318,7 @@ impl HostedPartition {
     ) -> Result<Offset, ErrorCode> {
         let base = self.enter(host, batch, Level::Durable, epoch)?;
         let end = base.plus(i64::from(batch.last_offset_delta()) + 1);
-        self.want_durable(end);
-        self.log.changed().notify();
+        self.sync_soon(end);
         Ok(end)
     }
 
@@ -604,8 +609,7 @@ impl HostedPartition {
         let failures = self.failures.get();
         let end = self.log.log_end();
         let snapshot = self.producers.take(end);
-        self.want_durable(end);
-        self.log.changed().notify();
+        self.sync_soon(end);
         // Of what is not durable yet a snapshot on the disk must not know.
         let reached = || {
             let over =

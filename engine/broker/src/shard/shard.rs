@@ -633,7 +633,13 @@ impl Shard {
         hosted: &Rc<HostedPartition>,
         to: Offset,
     ) -> Result<Offset, StorageError> {
-        if hosted.role() == Role::Leads {
+        // Whoever serves a log takes all of it for durable, also if the cut fails.
+        while hosted.role() != Role::Leads && hosted.log.flushed().durable < hosted.log.log_end() {
+            hosted.sync_soon(hosted.log.log_end());
+            let synced = hosted.until_durable(hosted.log.log_end(), hosted.failures()).await;
+            synced.map_err(|_| StorageError::Unusable("its disk is full or failed".to_owned()))?;
+        }
+        if hosted.role() == Role::Leads || hosted.is_closing() {
             // It has come to lead since it was told to.
             return Ok(hosted.log.log_end());
         }
