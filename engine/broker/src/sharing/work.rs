@@ -52,6 +52,19 @@ pub(crate) struct Take {
     pub(crate) token: Option<Token>,
 }
 
+impl Take {
+    /// What is left to take behind this.
+    fn less(&mut self, given: &Given) {
+        for one in &given.acquired {
+            self.wanted.records_max -= one.last.since(one.first) + 1;
+            // Who has something does not wait.
+            self.token = None;
+        }
+        let bytes = given.records.iter().map(|piece| piece.len()).sum();
+        self.bytes_max = self.bytes_max.saturating_sub(bytes);
+    }
+}
+
 /// What a partition has for a member.
 pub(crate) struct Given {
     pub(crate) id: TopicPartition,
@@ -65,6 +78,12 @@ pub(crate) struct Given {
 impl Given {
     pub(crate) fn nothing(id: TopicPartition, error: ErrorCode) -> Self {
         Self { id, error, acknowledged: None, records: Vec::new(), acquired: Vec::new() }
+    }
+
+    /// Whether the partition, or what was said of its records, is refused.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.error != ErrorCode::None
+            || self.acknowledged.is_some_and(|told| told != ErrorCode::None)
     }
 
     /// Whether there is anything to tell.
@@ -84,14 +103,15 @@ struct Work<'a> {
 /// Does what a member asks of partitions that this shard owns.
 pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
     let member = MemberId::from(ask.member.as_str());
+    let rules = rules_of(&owner, &ask.group);
     let (mut all, mut owed) = (Vec::new(), Vec::new());
     for (id, acknowledged) in std::mem::take(&mut ask.partitions) {
-        let is_known = owner.shared.find(id, &ask.group).is_some();
+        let is_known = || owner.shared.find(id, &ask.group).is_some();
         let mut given = Given::nothing(id, ErrorCode::None);
-        if ask.take.is_none() && acknowledged.is_empty() && !is_known {
+        if ask.take.is_none() && acknowledged.is_empty() && !is_known() {
             continue;
         }
-        let work = match Work::open(&owner, id, &ask.group).await {
+        let work = match Work::open(&owner, id, &ask.group, rules).await {
             Ok(work) => work,
             Err(error) => {
                 // That the state cannot be read yet is nothing that Java's consumer would get over: there are no records yet.
@@ -111,15 +131,10 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         }
         if let Some(take) = &mut ask.take {
             match work.take(&member, take).await {
-                Ok((records, acquired)) => {
-                    let count = |one: &AcquiredRecords| one.last.since(one.first) + 1;
-                    take.wanted.records_max -= acquired.iter().map(count).sum::<i64>();
-                    let bytes = records.iter().map(|piece| piece.len()).sum();
-                    take.bytes_max = take.bytes_max.saturating_sub(bytes);
-                    (given.records, given.acquired) = (records, acquired);
-                }
+                Ok(taken) => (given.records, given.acquired) = taken,
                 Err(error) => given.error = error,
             }
+            take.less(&given);
         }
         all.push(given);
     }
@@ -146,6 +161,7 @@ impl<'a> Work<'a> {
         owner: &'a Rc<Shard>,
         id: TopicPartition,
         group: &str,
+        rules: ShareRules,
     ) -> Result<Self, ErrorCode> {
         loop {
             // It may have gone while its state was read.
@@ -155,10 +171,7 @@ impl<'a> Work<'a> {
             }
             let shared = owner.shared.of(id, group);
             match shared.loading.get() {
-                Loading::Loaded => {
-                    let rules = rules_of(owner, group);
-                    return Ok(Self { owner, hosted, shared, rules });
-                }
+                Loading::Loaded => return Ok(Self { owner, hosted, shared, rules }),
                 Loading::Runs => {
                     let over = || (shared.loading.get() != Loading::Runs).then_some(());
                     shared.changed.until(over).await;
@@ -238,7 +251,10 @@ impl<'a> Work<'a> {
             let Some(from) = from.filter(|_| has_room) else {
                 if let Some(token) = take.token {
                     hosted.wait_for_records(token);
-                    shared.wait(token);
+                    // Else nothing that a member says leaves more to give.
+                    if shared.window.borrow().start() < below {
+                        shared.wait(token);
+                    }
                 }
                 return Ok((Vec::new(), Vec::new()));
             };
@@ -374,12 +390,7 @@ pub(crate) async fn ask_owners(shard: &Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         let theirs = Ask { partitions: own, ..ask.clone() };
         let found = shard.call(owner, move |owner| serve(owner, theirs)).await;
         if let Some(take) = &mut ask.take {
-            for one in &found {
-                let count = |one: &AcquiredRecords| one.last.since(one.first) + 1;
-                take.wanted.records_max -= one.acquired.iter().map(count).sum::<i64>();
-                let bytes = one.records.iter().map(|piece| piece.len()).sum();
-                take.bytes_max = take.bytes_max.saturating_sub(bytes);
-            }
+            found.iter().for_each(|one| take.less(one));
         }
         given.extend(found);
     }

@@ -1,6 +1,6 @@
 //! Path: hot. ShareFetch 1-2 (KIP-932): v2 a strict limit of records (KIP-1206), and locks that are renewed (KIP-1222).
 //!
-//! What was acknowledged is answered as soon as it is safe, also if there are no records yet. `min_bytes` is not waited for:
+//! What was acknowledged is answered soon after it is safe, also if there are no records yet. `min_bytes` is not waited for:
 //! a member gets what there is.
 
 use crate::api::authorized::Rights;
@@ -30,6 +30,8 @@ use wire::{ApiKey, WireError, header};
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
 /// As long as a fetch waits for which there is no memory to wait in: it keeps others from theirs.
 const SHORT_WAIT_MS: i32 = 500;
+/// Acknowledgements that are safe wait so long for records to go with: an answer of their own costs a request more.
+const ACKNOWLEDGED_WAIT: Duration = Duration::from_millis(5);
 /// `share_acquire_mode`: never more records than asked for.
 const RECORD_LIMIT: i8 = 1;
 
@@ -78,11 +80,12 @@ async fn fetch(
     let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
-    let deadline = clock::now() + Duration::from_millis(wait_ms);
+    let mut deadline = clock::now() + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
     let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0);
     // Of what was read; from the answer on it is the connection's.
     let held = shard.answer_memory.hold();
+    let (mut acknowledged, mut moved) = (Vec::new(), partitions.clone());
     loop {
         let is_late = wait_ms == 0 || clock::now() >= deadline;
         let granted = shard.answer_memory.grant(bytes_asked);
@@ -96,7 +99,7 @@ async fn fetch(
             token: (!is_late).then_some(open.token),
         };
         let said = std::mem::take(&mut named.said);
-        let mut ask = ask_of(&member, &partitions, said, ends);
+        let mut ask = ask_of(&member, &moved, said, ends);
         ask.take = (!ends && !only_says).then_some(take);
         let mut given = shares.ask(ask).await;
         drop(granted);
@@ -104,13 +107,31 @@ async fn fetch(
         given.append(&mut named.unknown);
         let bytes = given.iter().flat_map(|one| &one.records).map(|piece| piece.len()).sum();
         held.set(bytes);
-        if !given.is_empty() || is_late || ends || only_says {
-            return Ok(given);
+        let is_urgent = bytes > 0 || given.iter().any(Given::is_refused);
+        if is_urgent || is_late || ends || only_says {
+            return Ok(joined(given, acknowledged));
         }
-        if timer::before(Some(deadline), open.until_moved()).await.is_none() {
-            return Ok(Vec::new());
+        if !given.is_empty() {
+            (acknowledged, deadline) = (given, deadline.min(clock::now() + ACKNOWLEDGED_WAIT));
+        }
+        let Some((_, stale)) = timer::before(Some(deadline), open.until_moved()).await else {
+            return Ok(acknowledged);
+        };
+        moved.clone_from(&partitions);
+        moved.retain(|id| if shard.owner_of(*id) == shard.id() { stale.own } else { stale.others });
+    }
+}
+
+/// Each partition once, with what became of its acknowledgements earlier.
+fn joined(mut given: Vec<Given>, earlier: Vec<Given>) -> Vec<Given> {
+    let mut earlier: BTreeMap<_, _> = earlier.into_iter().map(|one| (one.id, one)).collect();
+    for one in &mut given {
+        if let Some(before) = earlier.remove(&one.id) {
+            one.acknowledged = before.acknowledged;
         }
     }
+    given.extend(earlier.into_values());
+    given
 }
 
 /// Who asks.
