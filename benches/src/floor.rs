@@ -3,7 +3,10 @@
 //! enough to write, acks=all after a sync. What it costs is what is left when a broker is taken away.
 #![forbid(unsafe_code)]
 
+mod floor_readers;
+
 use clap::Parser;
+use floor_readers::{TOPIC_ID, Unread};
 use model::record_batch::CRC_COVERS_FROM;
 use model::{ErrorCode, crc32c};
 use runtime::buffer::{ChunkPool, ChunkWriter, DiskRange, SharedBytes};
@@ -18,12 +21,14 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use wire::ApiKey;
 use wire::api_key::APIS;
+use wire::fetch::FetchRequest;
 use wire::frame::frame_bytes;
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::leaders::ToldLeaders;
 use wire::messages::{
-    ApiVersion, ApiVersionsResponse, Message, MetadataBroker, MetadataPartition, MetadataRequest,
-    MetadataResponse, MetadataTopic,
+    ApiVersion, ApiVersionsResponse, ConsumerGroupDescribeResponse, Coordinator,
+    FindCoordinatorResponse, Message, MetadataBroker, MetadataPartition, MetadataRequest,
+    MetadataResponse, MetadataTopic, OffsetCommitResponse, OffsetFetchResponse,
 };
 use wire::produce::{ProduceRequest, ProduceResult, put_response};
 
@@ -33,7 +38,7 @@ const FILE_BYTES: u64 = 1 << 30;
 /// What is synced goes round in so much: to write over is cheaper than to write first.
 const SYNCED_BYTES: u64 = 16 << 20;
 /// What nobody waits for is written once it is so much.
-const WRITTEN_BYTES: usize = 64 * 1024;
+const WRITTEN_BYTES: usize = 512 * 1024;
 const ALLOCATE_BYTES: u64 = 32 << 20;
 
 #[derive(Parser, Clone)]
@@ -44,6 +49,9 @@ struct Args {
     /// Partitions of the one topic
     #[arg(long, default_value_t = 12)]
     partitions: i32,
+    /// One thread, which also serves one reader of the consumer protocol
+    #[arg(long)]
+    one_thread: bool,
 }
 
 /// One file per connection and thread, rewritten from its start when full: the bare work.
@@ -55,6 +63,7 @@ struct Appender {
     /// Its producer asks for acks=all.
     syncs: Cell<bool>,
     changed: Notify,
+    unread: Rc<Unread>,
 }
 
 fn main() {
@@ -64,7 +73,7 @@ fn main() {
     let address = first.local_address().expect("bound");
     let mut threads = Vec::new();
     let mut listeners = vec![first];
-    for _ in 1..cpus.len() {
+    for _ in (1..cpus.len()).filter(|_| !args.one_thread) {
         listeners.push(Listener::bind(address, true).expect("a shared port"));
     }
     for (number, listener) in listeners.into_iter().enumerate() {
@@ -86,9 +95,10 @@ fn main() {
 async fn accept(listener: Listener, args: Args, thread: usize, port: i32) {
     let mut number = 0;
     let pool = Rc::new(RefCell::new(ReceivePool::new(CHUNK_BYTES, 16)));
+    let unread = Rc::new(Unread::new(args.partitions as usize));
     while let Ok(socket) = listener.accept().await {
         number += 1;
-        let (args, pool) = (args.clone(), Rc::clone(&pool));
+        let (args, pool, unread) = (args.clone(), Rc::clone(&pool), Rc::clone(&unread));
         spawn(async move {
             fs::create_dir_all(&args.data_dir).expect("a data directory");
             let path = args.data_dir.join(format!("{thread}-{number}"));
@@ -103,6 +113,7 @@ async fn accept(listener: Listener, args: Args, thread: usize, port: i32) {
                 writing: Cell::new(false),
                 syncs: Cell::new(false),
                 changed: Notify::default(),
+                unread,
             };
             serve(socket, &args, port, &pool, &appender).await;
         });
@@ -118,7 +129,7 @@ async fn serve(
 ) {
     let mut buffer = ReceiveBuffer::new(&mut pool.borrow_mut());
     let mut heads = ChunkPool::new(64 * 1024, 8, 1);
-    let mut out = Vec::new();
+    let (mut out, mut beside) = (Vec::new(), Vec::new());
     let mut pieces: Vec<SharedBytes> = Vec::new();
     loop {
         let mut wanted = 0;
@@ -132,7 +143,7 @@ async fn serve(
                 break;
             }
             let frame = buffer.take(total).slice(4..total);
-            answer(&frame, args, port, appender, &mut out);
+            answer(&frame, args, port, appender, &mut out, &mut beside).await;
         }
         if !out.is_empty() {
             if appender.is_dirty() {
@@ -140,7 +151,12 @@ async fn serve(
             }
             let mut head = heads.take_or_grow();
             head.append(&out);
-            pieces.push(head.share(0..out.len()));
+            appender.unread.show();
+            let mut from = 0;
+            for (at, batch) in beside.drain(..) {
+                pieces.extend([head.share(std::mem::replace(&mut from, at)..at), batch]);
+            }
+            pieces.push(head.share(from..out.len()));
             heads.retire(head);
             if socket.send(&mut pieces).await.is_err() {
                 return;
@@ -153,7 +169,15 @@ async fn serve(
     }
 }
 
-fn answer(frame: &SharedBytes, args: &Args, port: i32, appender: &Appender, out: &mut Vec<u8>) {
+/// Long: one match of all requests.
+async fn answer(
+    frame: &SharedBytes,
+    args: &Args,
+    port: i32,
+    appender: &Appender,
+    out: &mut Vec<u8>,
+    beside: &mut Vec<(usize, SharedBytes)>,
+) {
     let Ok((key, header, mut body)) = RequestHeader::read(frame) else { return };
     let (version, start) = (header.version, out.len());
     begin_response(out, key, version, header.correlation_id);
@@ -161,9 +185,6 @@ fn answer(frame: &SharedBytes, args: &Args, port: i32, appender: &Appender, out:
         ApiKey::Produce => {
             let Ok(request) = ProduceRequest::read(body, version) else { return };
             appender.syncs.set(request.acks < 0);
-            for partition in request.partitions() {
-                appender.append(partition.records.unwrap_or_default());
-            }
             let done = ProduceResult {
                 error: ErrorCode::None,
                 base_offset: 0,
@@ -172,9 +193,36 @@ fn answer(frame: &SharedBytes, args: &Args, port: i32, appender: &Appender, out:
                 message: None,
                 bad_records: None,
             };
-            let results = request.partitions().map(|_| done.clone());
+            let results = request.partitions().map(|part| {
+                let batch = part.records.unwrap_or_default();
+                appender.append(batch);
+                let base_offset = appender.unread.push(part.partition as usize, frame, batch);
+                ProduceResult { base_offset, ..done.clone() }
+            });
             put_response(out, version, &request, results, ToldLeaders::none());
         }
+        ApiKey::Fetch => {
+            let Ok(request) = FetchRequest::read(body, version) else { return };
+            return appender.unread.fetch(&request, version, out, beside).await;
+        }
+        ApiKey::ConsumerGroupHeartbeat => {
+            let Ok(asked) = Message::decode(&mut body, version) else { return };
+            appender.unread.heartbeat(asked).encode(out, version);
+        }
+        ApiKey::ListOffsets => {
+            let Ok(asked) = Message::decode(&mut body, version) else { return };
+            appender.unread.ends(asked).encode(out, version);
+        }
+        ApiKey::FindCoordinator => {
+            let host = "127.0.0.1".to_owned();
+            let coordinators = vec![Coordinator { node_id: 1, host, port, ..Default::default() }];
+            FindCoordinatorResponse { coordinators, ..Default::default() }.encode(out, version);
+        }
+        ApiKey::ConsumerGroupDescribe => {
+            ConsumerGroupDescribeResponse::default().encode(out, version)
+        }
+        ApiKey::OffsetFetch => OffsetFetchResponse::default().encode(out, version),
+        ApiKey::OffsetCommit => OffsetCommitResponse::default().encode(out, version),
         ApiKey::Metadata => {
             let Ok(asked) = MetadataRequest::decode(&mut body, version) else { return };
             let host = "127.0.0.1".to_owned();
@@ -186,6 +234,7 @@ fn answer(frame: &SharedBytes, args: &Args, port: i32, appender: &Appender, out:
             };
             let topic = |name: Option<String>| MetadataTopic {
                 name,
+                topic_id: TOPIC_ID,
                 partitions: (0..args.partitions).map(partition).collect(),
                 ..Default::default()
             };

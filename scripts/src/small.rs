@@ -12,22 +12,29 @@ const THOUSANDS: f64 = 700.0;
 
 const AS_BROKERS: &[&str] = &["--weir.shards.as.brokers", "true"];
 
-/// Name, settings of the broker, load. The bare server serves no readers.
-const ROWS: [(&str, &[&str], &str); 10] = [
-    ("bare server, acks=1", &[], "--acks 1 --consumers 0"),
-    ("bare server, acks=all", &[], "--acks all --consumers 0"),
-    ("acks=1", &[], "--acks 1 --consumers 0"),
-    ("acks=1, cores as brokers", AS_BROKERS, "--acks 1 --consumers 0"),
-    ("acks=all", &[], "--acks all --consumers 0"),
-    ("acks=all, cores as brokers", AS_BROKERS, "--acks all --consumers 0"),
-    ("acks=1, read", &[], "--acks 1"),
-    ("acks=1, read, cores as brokers", AS_BROKERS, "--acks 1"),
-    ("acks=all, read", &[], "--acks all"),
-    ("acks=all, read, cores as brokers", AS_BROKERS, "--acks all"),
+const ONE_SHARD: &[&str] = &["--weir.shards", "1"];
+const UNREAD: &str = "--consumers 0";
+const READ: &str = "--consumers 1 --group-protocol consumer";
+const BARE: &str = "bare server";
+
+/// Name, settings, load. Each is held against the bare server above it, which serves a reader only on one thread.
+const ROWS: [(&str, &[&str], &str); 7] = [
+    (BARE, &[], UNREAD),
+    ("weir", &[], UNREAD),
+    ("weir, cores as brokers", AS_BROKERS, UNREAD),
+    (BARE, &["--one-thread"], READ),
+    ("weir, one shard", ONE_SHARD, READ),
+    ("weir", &[], READ),
+    ("weir, cores as brokers", AS_BROKERS, READ),
 ];
 
 pub(crate) fn run(rounds: usize) -> Done {
     println!("{LOAD}; medians of {} rounds", rounds.max(1));
+    println!("  CPU s per million records | beside the bare server | wake-ups per 1,000 records");
+    ["1", "all"].into_iter().try_for_each(|acks| run_with(acks, rounds))
+}
+
+fn run_with(acks: &str, rounds: usize) -> Done {
     let mut costs: [Vec<f64>; ROWS.len()] = Default::default();
     let mut wake_ups: [Vec<f64>; ROWS.len()] = Default::default();
     for round in 0..rounds.max(1) {
@@ -36,34 +43,44 @@ pub(crate) fn run(rounds: usize) -> Done {
             order.reverse();
         }
         for row in order {
-            let (_, settings, load) = ROWS[row];
+            let (name, settings, load) = ROWS[row];
             let mut measured = |address: &str, pid: u32, home: &std::path::Path| {
-                let load = format!("{LOAD} {load}");
+                let load = format!("{LOAD} --acks {acks} {load}");
                 let result = loadgen_result(&load, address, pid, &home.join("result"))?;
+                if load.ends_with(READ) && number(&result, "/verification/lost")? > 0.0 {
+                    return Err(format!("{name}: its reader did not get all"));
+                }
                 costs[row].push(number(&result, "/resources/broker/cpu_s_per_million_records")?);
                 wake_ups[row].push(sleeps_of(pid)? / THOUSANDS);
                 Ok(())
             };
-            if row < 2 {
+            if name == BARE {
                 let data = top().join("target/bench/data");
                 let data = data.to_str().ok_or("the checkout's name is no text")?;
                 let floor = top().join("target/release/floor");
-                with_server(&floor, "bench", &["--data-dir", data], measured)?;
+                with_server(
+                    &floor,
+                    "bench",
+                    &[&["--data-dir", data], settings].concat(),
+                    measured,
+                )?;
             } else {
                 with_weir(settings, &mut measured)?;
             }
         }
     }
-    let bare = |row: usize| median(costs[usize::from(ROWS[row].2.contains("all"))].clone());
-    println!(
-        "  CPU s per million records | beside the bare server with the same acks | wake-ups per 1,000 records"
-    );
-    for (row, (name, ..)) in ROWS.iter().enumerate() {
-        let (cost, wake_ups) = (median(costs[row].clone()), median(wake_ups[row].clone()));
-        println!("  {cost:6.3} {:6.2} {wake_ups:7.1}  {name}", cost / bare(row));
+    let (costs, mut bare) = (costs.map(median), 0.0);
+    for (((name, _, load), cost), wake_ups) in ROWS.into_iter().zip(costs).zip(wake_ups.map(median))
+    {
+        if name == BARE {
+            bare = cost;
+        }
+        println!("  {cost:6.3} {:6.2} {wake_ups:7.1}  {name}: --acks {acks} {load}", cost / bare);
     }
-    let [one, all] = [2, 4].map(|row| median(costs[row].clone()) / bare(row));
-    println!("median: acks=1 costs {one:.2} times the bare server, acks=all {all:.2}");
+    let (unread, read) = (costs[1] / costs[0], costs[4] / costs[3]);
+    println!(
+        "median: acks={acks} costs {unread:.2} times the bare server; with a reader, each on one thread, {read:.2}"
+    );
     Ok(())
 }
 
