@@ -134,6 +134,11 @@ impl<'a> Topics<'a> {
 pub(crate) struct Partitions<'a>(pub(super) &'a Rc<Shard>);
 
 impl<'a> Partitions<'a> {
+    /// Whether a request came where followers do.
+    pub(crate) fn is_for_brokers(self, request: &Request) -> bool {
+        self.0.node.is_for_brokers(request.listener)
+    }
+
     /// What whoever sent a request may do.
     pub(crate) fn rights(self, request: &Request) -> Rights {
         Rights::of(request, || self.0.image())

@@ -691,18 +691,21 @@ impl Copier {
     async fn go_where_it_begins(&mut self, one: &Wanted) -> Result<(), String> {
         let index = one.id.partition.0;
         let start = start_offsets(&mut self.connection, &one.topic, &[index]).await?;
+        let own_end = one.hosted.log.log_end();
+        self.begins.remove(&one.id);
+        if let Some(start) = start.get(&index).filter(|start| own_end.0 < **start) {
+            // Before the end is asked for: a new leader tells none until its followers have made up.
+            self.begins.insert(one.id, Offset(*start));
+            return Ok(());
+        }
         let end = end_offsets(&mut self.connection, &one.topic, &[index]).await?;
-        let (Some(start), Some(end)) = (start.get(&index), end.get(&index)) else {
+        let Some(end) = end.get(&index) else {
             self.rest(one.id);
             return Ok(());
         };
-        let own_end = one.hosted.log.log_end();
-        self.begins.remove(&one.id);
         // Of what a replica has its leader tells with each fetch; here it would tell only what is committed.
         if own_end > Offset(*end) && self.manner == Manner::Client {
             self.give_up(one, Offset(*end)).await;
-        } else if own_end < Offset(*start) {
-            self.begins.insert(one.id, Offset(*start));
         } else if own_end > Offset(*end) && one.hosted.log.latest_epoch().is_none() {
             // Without records there is no epoch either by which the leader could tell.
             self.begin_anew(one).await;

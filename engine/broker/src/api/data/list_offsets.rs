@@ -32,6 +32,7 @@ pub(crate) async fn handle(
     let asked = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
     let read_committed = asked.isolation_level == READ_COMMITTED;
+    let is_replica = asked.replica_id >= 0 && held.is_for_brokers(request);
     // Topics by number: a name may be long, and is not kept for each of its partitions.
     let numbers: Vec<usize> = {
         let mut known: BTreeMap<&str, usize> = BTreeMap::new();
@@ -77,7 +78,7 @@ pub(crate) async fn handle(
             let mut answer = match known {
                 Some(id) => {
                     let found = held.at(id, move |hosted, unpacked| async move {
-                        Ok(look_up(&hosted, &unpacked, asked, read_committed).await)
+                        Ok(look_up(&hosted, &unpacked, asked, read_committed, is_replica).await)
                     });
                     found.await.unwrap_or_else(refused)
                 }
@@ -123,6 +124,7 @@ async fn look_up(
     unpacked: &Rc<Budget>,
     asked: ListOffsetsPartition,
     read_committed: bool,
+    is_replica: bool,
 ) -> ListOffsetsPartitionResponse {
     if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
         return refused(error.error_code());
@@ -139,6 +141,10 @@ async fn look_up(
         leader_epoch: Some(hosted.log.epoch_of(offset).unwrap_or(epoch)),
         ..Default::default()
     };
+    if is_replica && asked.timestamp == LATEST {
+        // One that is out of range asks so, and the HighWatermark may be waiting for it.
+        return at(hosted.leader.borrow().written(), None);
+    }
     if hosted.is_catching_up() && asked.timestamp != EARLIEST {
         // The leader before told more: nobody is to go back.
         return refused(ErrorCode::OffsetNotAvailable);
