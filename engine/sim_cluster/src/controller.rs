@@ -22,6 +22,9 @@ use wire::metadata_records::{
 /// A broker that is silent for so long is fenced.
 pub(crate) const SESSION_MS: u64 = 400;
 
+/// The broker of `kafka_follower`, which is never elected.
+pub(crate) const FOLLOWER: BrokerId = BrokerId(9);
+
 /// Which partition: its topic's id, and its index.
 type Key = (TopicId, i32);
 
@@ -83,13 +86,26 @@ impl Controller {
         copies: usize,
         in_sync_min: i32,
     ) -> bool {
+        let brokers = self.cluster.brokers.keys().filter(|id| **id != FOLLOWER);
+        let brokers: Vec<i32> = brokers.map(|id| id.0).collect();
+        self.create_on(&brokers, name, partitions, copies, in_sync_min)
+    }
+
+    /// The same, on these brokers.
+    pub(crate) fn create_on(
+        &mut self,
+        brokers: &[i32],
+        name: &str,
+        partitions: i32,
+        copies: usize,
+        in_sync_min: i32,
+    ) -> bool {
         if self.cluster.topics.values().any(|topic| topic.name == name) {
             return false;
         }
         let topic_id = TopicId::from_random([self.cluster.topics.len() as u8 + 1; 16]);
         let mut records =
             vec![MetadataRecord::TopicRecord(TopicRecord { name: name.to_owned(), topic_id })];
-        let brokers: Vec<i32> = self.cluster.brokers.keys().map(|id| id.0).collect();
         let only_directory = |id: &i32| self.directories[&BrokerId(*id)][0];
         for partition_id in 0..partitions {
             let place = |copy: usize| brokers[(partition_id as usize + copy) % brokers.len()];
@@ -140,7 +156,7 @@ impl Controller {
     ) -> BrokerId {
         let may = |id: &BrokerId| {
             in_sync.contains(id)
-                && *id != but
+                && ![but, FOLLOWER].contains(id)
                 && self.is_active(*id)
                 && self.is_there(partition, *id)
         };
@@ -200,7 +216,7 @@ impl Controller {
                 return None;
             }
             let rest: Vec<_> = partition.in_sync.iter().copied().filter(|id| *id != gone).collect();
-            let in_sync = if rest.is_empty() { vec![gone] } else { rest };
+            let in_sync = if rest.is_empty() || rest == [FOLLOWER] { vec![gone] } else { rest };
             let leader = me.leader_among(partition, &in_sync, gone);
             Some((in_sync, leader))
         });

@@ -13,6 +13,7 @@ mod assigned;
 mod controller;
 mod controller_node;
 mod follower;
+mod kafka_follower;
 mod leaders;
 mod members;
 mod movers;

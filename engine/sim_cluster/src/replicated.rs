@@ -8,12 +8,12 @@ use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
 use crate::leaders::{Leaders, address_of};
-use crate::movers;
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use crate::visitors::{
     Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
     write_in_order, write_in_transactions,
 };
+use crate::{kafka_follower, movers};
 use broker::config::Config;
 use broker::server::{self, Means};
 use model::{BrokerId, TopicId};
@@ -117,6 +117,11 @@ fn run_under(seed: u64, own: bool) -> Outcome {
     }
     run.until_done();
     run.start_clients();
+    if let (Controllers::Model(node), 3) = (run.controllers.clone(), seed % 4) {
+        let shared = Rc::clone(&run.shared);
+        shared.senders.set(shared.senders.get() + 1);
+        run.world.start(run.controller_machine, move || kafka_follower::run(shared, node));
+    }
     for _ in 0..TROUBLES {
         let ms = 5 + run.random.below(300);
         run.world.run_for(Duration::from_millis(ms));
@@ -254,7 +259,7 @@ impl Run {
             Controllers::Model(node) => {
                 let controller = node.controller.borrow();
                 let brokers = &controller.cluster.brokers;
-                brokers.len() == all && brokers.values().all(|one| !one.is_fenced)
+                brokers.len() >= all && brokers.values().all(|one| !one.is_fenced)
             }
             Controllers::Own(own) => own.brokers.get() == all,
         }
@@ -438,10 +443,10 @@ impl Run {
         }
         let any = 1 + self.random.below(self.brokers as u64) as i32;
         match self.wear {
-            Wear::None => {}
             Wear::Slowness => self.slow_down(any),
             Wear::Refusals => self.refuse_writes(any),
-            Wear::Rot(broker) => self.rot(broker),
+            Wear::Rot(broker) if self.random.one_in(2) => self.rot(broker),
+            Wear::Rot(_) | Wear::None => {}
         }
     }
 

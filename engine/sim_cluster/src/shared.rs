@@ -59,6 +59,8 @@ pub struct Outcome {
     pub copied: u64,
     /// Partitions that went to another directory.
     pub moved: u64,
+    /// Times that a follower began anew where its leader does.
+    pub out_of_range: u64,
     /// Time that passed in the world.
     pub simulated_ms: u64,
     pub topics_made: u64,
@@ -96,6 +98,7 @@ impl Outcome {
         self.assigned += other.assigned;
         self.shared += other.shared;
         self.copied += other.copied;
+        self.out_of_range += other.out_of_range;
         self.moved += other.moved;
         self.simulated_ms += other.simulated_ms;
         self.topics_made += other.topics_made;

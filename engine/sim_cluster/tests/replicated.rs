@@ -7,6 +7,7 @@ use sim_cluster::{Outcome, run_replicated};
 fn replicated_guarantees_hold() {
     let (total, enough) = run_seeds("replicated", 40, run_replicated, Outcome::add);
     if enough {
+        assert!(total.out_of_range > 0, "{total:?}");
         assert!(total.acknowledged > 3_000 && total.polled > 6_000, "{total:?}");
         assert!(total.kills > 60 && total.power_cuts > 40 && total.stops > 20, "{total:?}");
         assert!(total.disks_lost > 10, "{total:?}");
