@@ -152,7 +152,7 @@ class Kafka:
 
     def start(self):
         log = open(os.path.join(HOME, "kafka-again.log"), "a")
-        command = ["java", "-Xmx700M", "-XX:+UseSerialGC", "-cp", f"{CLASSES}/*", "kafka.Kafka"]
+        command = ["java", "-Xmx700M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{CLASSES}/*", "kafka.Kafka"]
         self.process = subprocess.Popen(command + [os.path.join(HOME, "server.properties")], stdout=log, stderr=log)
 
     def end(self):
@@ -267,6 +267,60 @@ def between_disks(weir):
         until(f"moved to {directory}", lambda: f"moved-1-{weir.node} completed successfully" in tool(*moves, "--verify"))
 
 
+def write(topic, numbers):
+    producer, errors = Producer({"bootstrap.servers": ALL, "acks": "all", "log_level": 0}), []
+    for number in numbers:
+        producer.produce(topic, str(number), on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0 and not any(errors), errors
+
+
+def numbers_in(topic):
+    return [number for _, number in read(ALL, topic, 1)[0]]
+
+
+def segment_of(weir, topic):
+    """The first file of its first partition, which Kafka has, too."""
+    with open(f"{HOME}/data/{topic}-0/partition.metadata") as told:
+        return min(glob.glob(f"{weir.dirs()[0]}/partitions/{told.read().split()[-1]}-0/*.log"))
+
+
+def unclean(kafka, weir):
+    """Kafka is elected though it lacks records: Weir gives them up. Then what rots at Weir comes back from Kafka."""
+    admin = AdminClient({"bootstrap.servers": KAFKA, "log_level": 0})
+    admin.create_topics([NewTopic("unclean", 1, replica_assignment=[[weir.node, 1]])])["unclean"].result(30)
+    write("unclean", range(100))
+    kafka.kill()
+    producer = Producer({"bootstrap.servers": f"127.0.0.1:{WEIRS[weir.node]}", "acks": "all", "log_level": 0})
+    producer.produce("unclean", "-1")
+    # Where the only controller went with Kafka nobody says that Weir is alone in sync: the record is never committed.
+    is_committed = producer.flush(30 if CONTROLLERS else 2) == 0
+    assert is_committed == bool(CONTROLLERS)
+    producer.purge()
+    weir.kill()
+    kafka.start()
+
+    def is_elected():
+        subprocess.run([WEIR, "cluster", "elect-leaders", "--unclean", "unclean", "-b", KAFKA], capture_output=True)
+        return partitions("unclean")[0].leader == 1
+
+    until("an unclean election", is_elected, 120)
+    write("unclean", range(100, 200))
+
+    def lead_again():
+        weir.start()
+        until("copies after an unclean election", whole, 120)
+        until("Weir as the leader", lambda: hand_leadership_back() or partitions("unclean")[0].leader == weir.node)
+        assert numbers_in("unclean") == list(range(200))
+
+    lead_again()
+    weir.stop()
+    with open(segment_of(weir, "unclean"), "r+b", buffering=0) as file:
+        before = file.read()
+        os.pwrite(file.fileno(), b"rot", 70)
+        lead_again()
+        assert os.pread(file.fileno(), len(before), 0) == before
+
+
 def troubles(kafka, weirs, controllers):
     """Until there were so many kills. The first ones are one of each kind."""
     done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"] + ["cut"] * CUTS
@@ -321,16 +375,14 @@ def ask_kafkas_tools():
     assert agree, "kafka-replica-verification does not find the copies equal"
 
 
-def compare_segments():
+def compare_segments(weir):
     """Kafka's own reader finds the same batches in the files of a Weir that was stopped as in Kafka's."""
     def batches(files):
         told = tool("DumpLogSegments", "--files", ",".join(sorted(files)))
         return re.findall(r"baseOffset: (\d+) .*partitionLeaderEpoch: (\d+) .* crc: (\d+) isvalid: true", told)
 
-    with open(f"{HOME}/data/{TOPIC}-0/partition.metadata") as told:
-        topic_id = told.read().split()[-1]
     theirs = batches(glob.glob(f"{HOME}/data/{TOPIC}-0/*.log"))
-    ours = batches(glob.glob(f"{HOME}/weir-5/partitions/{topic_id}-0/*.log"))
+    ours = batches([segment_of(weir, TOPIC)])
     assert theirs and ours == theirs, f"{len(ours)} batches of Weir are not the {len(theirs)} of Kafka"
     say(f"kafka-dump-log finds the same {len(ours)} batches on both")
 
@@ -404,9 +456,11 @@ def main():
             writer.check(by_rack, f"led by {leader}, read from {near}")
     say(f"{writer.written() + mover.written()} acknowledged records are there, whoever leads and whoever is read from")
     ask_kafkas_tools()
+    unclean(kafka, weirs[5])
+    say("Weir gives up what an unclean leader lacks, and gets back from it what has rotted")
     for weir in weirs.values():
         weir.stop()
-    compare_segments()
+    compare_segments(weirs[5])
 
 
 main()
