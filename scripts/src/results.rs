@@ -181,7 +181,7 @@ fn beside(file: &str, other: Other, rounds: usize) -> Done {
              `weir.durability=os`), fsync that it survives a power cut (Kafka's \
              `log.flush.interval.messages=1`; Weir's default). Kafka has a heap of 1 GB and the flags of its \
              own start script",
-            "bulk, small, fsync, small batches at 20,000, 100,000 and 200,000/s, no linger, librdkafka",
+            "bulk, small, fsync, small batches at 20,000, 100,000 and 200,000/s, no linger (synced, page cache), librdkafka",
         ),
         Other::Tansu => (
             tansu::VERSION,

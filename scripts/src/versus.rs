@@ -75,6 +75,12 @@ const BESIDE_KAFKA: &[Load] = &[
         weir: &[],
         other: "",
     },
+    Load {
+        name: "no linger, 200 connections, page cache",
+        loadgen: "--rate 5k --partitions 12 --producers 200 --consumers 2 --linger-ms 0",
+        weir: PAGE_CACHE,
+        other: "",
+    },
 ];
 /// What a search is given; both sides have been warmed up before.
 const SEARCH: &str =
