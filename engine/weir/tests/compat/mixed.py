@@ -40,6 +40,8 @@ WEIRS = {5: free_port(), 6: free_port()}
 ALL = ",".join([KAFKA] + [f"127.0.0.1:{port}" for port in WEIRS.values()])
 TOPIC, PARTITIONS = "mixed", 3
 CUTS = "WEIR_OWN_NETWORK" in os.environ
+# For the check: a move there and back, and one kill.
+QUICK = KILLS == "1"
 rng = random.Random(int(os.environ.get("WEIR_SEED", "1")))
 
 
@@ -324,6 +326,7 @@ def unclean(kafka, weir):
 def troubles(kafka, weirs, controllers):
     """Until there were so many kills. The first ones are one of each kind."""
     done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"] + ["cut"] * CUTS
+    first = first[:1] if QUICK else first
     chances = {"kill": 80, "wipe": 8, "stop": 5, "pause": 4, "kill of Kafka": 3, "cut": 10 * CUTS}
     while first or done["kill"] + done["wipe"] + done["kill of Kafka"] < int(KILLS):
         kind = first.pop(0) if first else rng.choices(list(chances), chances.values())[0]
@@ -419,8 +422,7 @@ def main():
         thread.start()
 
     check_coordinators()
-    share(1200)
-    say("all brokers name the same coordinators, and a share group gets each record once")
+    say("all brokers name the same coordinators")
     for there, what in [([5], "to Weir"), ([6, 1], "to both"), ([1], "back to Kafka")]:
         reassign("moved", {0: there, 1: there}, "--execute")
         def is_moved():
@@ -428,10 +430,13 @@ def main():
         until(f"moved {what}", is_moved)
         say(f"partitions moved {what} while they are written")
 
-    between_disks(weirs[6])
-    say("a partition moved between the disks of a Weir")
-    shadow(weirs[5])
-    say("a shadow copies and is never in sync; a throttled move is taken back")
+    if not QUICK:
+        share(1200)
+        say("a share group gets each record once")
+        between_disks(weirs[6])
+        say("a partition moved between the disks of a Weir")
+        shadow(weirs[5])
+        say("a shadow copies and is never in sync; a throttled move is taken back")
     troubles(kafka, weirs, controllers)
 
     writer.ends = mover.ends = transactor.ends = True
@@ -445,6 +450,9 @@ def main():
         worker.join(30)
         assert not worker.wrong, f"a {worker.protocol} group went back: {worker.wrong[:3]}"
     mover.check(lambda: read(ALL, "moved", 2), "after the moves")
+    if QUICK:
+        writer.check(lambda: read(ALL, TOPIC, PARTITIONS), "after a kill")
+        return say(f"{writer.written() + mover.written()} acknowledged records are there")
     for leader in [1, 5, 6]:
         order = [leader] + [node for node in [1, 5, 6] if node != leader]
         reassign(TOPIC, {p: order for p in range(PARTITIONS)}, "--execute")
