@@ -224,8 +224,10 @@ fn of_bench(name: &str, rounds: usize) -> Done {
     }
     let said = String::from_utf8_lossy(&output.stdout);
     // Without what it built first, and how long that took.
-    let said: Vec<&str> =
-        said.lines().skip_while(|line| line.starts_with("==>") || line.ends_with(" s")).collect();
+    let said: Vec<&str> = said
+        .lines()
+        .skip_while(|line| line.starts_with("==>") || line.starts_with("    "))
+        .collect();
     let is_figure = |line: &&&str| {
         line.starts_with("median") || line.starts_with("figure") || line.contains(" bytes")
     };
