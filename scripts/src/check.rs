@@ -1,7 +1,7 @@
 //! The gate: what CI runs, in the order that finds most soonest.
 
 use crate::steps::{self, Done};
-use crate::{compat, mutants, regressions, tidy};
+use crate::{compat, java_groups, kafka, mixed, mutants, regressions, tidy};
 
 pub(crate) fn run_all_tests() -> Done {
     // Without examples in documentation: there are none, and looking for them takes a minute.
@@ -30,7 +30,17 @@ pub(crate) fn run(without_compat: bool) -> Done {
     steps::keep_programs();
     regressions::check_counts()?;
     mutants::run_some()?;
-    if without_compat { Ok(()) } else { compat::run() }
+    if without_compat { Ok(()) } else { compat::run().and_then(|()| run_beside_kafka()) }
+}
+
+/// Apache Kafka's own consumers, and a cluster with its broker, where there is Java.
+fn run_beside_kafka() -> Done {
+    if let Err(why) = kafka::libs_of(kafka::NEWEST) {
+        println!("    SKIPPED Apache Kafka's consumers, and a cluster with its broker: {why}");
+        return Ok(());
+    }
+    java_groups::run()?;
+    mixed::run(1)
 }
 
 fn fmt() -> Done {

@@ -33,19 +33,11 @@ pub(crate) fn run() -> Done {
     let result = rounds(&data, &clients, has_kcat);
     let _ = std::fs::remove_dir_all(&data);
     let secured = crate::secure::run_if_possible(&mut skipped);
-    let beside_kafka = match crate::kafka::libs_of(crate::kafka::NEWEST) {
-        Ok(_) => crate::java_groups::run().and_then(|()| crate::mixed::run(1)),
-        Err(why) => {
-            skipped.push(format!("Apache Kafka's consumers, and a cluster with its broker: {why}"));
-            Ok(())
-        }
-    };
     for skip in &skipped {
         println!("    SKIPPED {skip}");
     }
     result?;
     secured?;
-    beside_kafka?;
     let ran = clients.len() + usize::from(has_kcat);
     println!("    compat: {ran} clients passed, {} skipped", skipped.len());
     crate::exactly_once::run(8, 1)
