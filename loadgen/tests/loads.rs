@@ -34,7 +34,7 @@ fn who_reads_what_was_committed_sees_nothing_of_aborted_transactions() {
                 --seed 3 --quiet --isolation-level";
     let (json, text) = verified(line, &["read_committed"]);
     let ended = |name: &str| json["transactions"][name].as_u64().unwrap();
-    assert!(ended("committed") > 0 && ended("aborted") > 0 && ended("failed") == 0, "{text}");
+    assert!(ended("committed") > 5 && ended("aborted") > 5 && ended("failed") == 0, "{text}");
     let through = |json: &Value, name: &str| json["throughput"][name].as_u64().unwrap();
     let consumed = through(&json, "consumed_records");
     assert!((1000..3000).contains(&consumed), "about a half of 4000: {consumed}: {text}");
