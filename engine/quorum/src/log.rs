@@ -233,7 +233,9 @@ mod tests {
         ] {
             assert_eq!(log.parts_from(other), parts, "{other:?}");
         }
-        assert_eq!(log.read(3, 1), &batch(3, 3, 2)[..]);
+        // Not one that is built again: it would have another time.
+        let third = batch(1, 0, 2).len() + batch(1, 2, 1).len();
+        assert_eq!(log.read(3, 1), &log.bytes()[third..][..batch(3, 3, 2).len()]);
         assert_eq!(log.read(6, 1), b"");
         assert_eq!(log.read(2, 1 << 20).len(), log.bytes().len() - batch(1, 0, 2).len());
     }
