@@ -389,3 +389,28 @@ fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
         assert!(!first.is_finished(), "the disk stands still");
     });
 }
+
+#[test]
+fn a_lone_record_that_memory_holds_gets_to_its_segment() {
+    let dir = temporary("weir-lone");
+    let broker = Broker::start(dir.path().to_str().unwrap(), &["--weir.tail.shared", "/dev/shm"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    // The first makes the file, and is written at once.
+    for value in [b"record 1", b"record 2", b"record 3"] {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(value), &[]);
+        assert_eq!(client.produce("t", 1, builder.finish(Compression::None)).unwrap().0, 0);
+        let inside = |dir| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+        let has_it = |path| {
+            std::fs::read(path).is_ok_and(|all| all.windows(8).take(4096).any(|at| at == value))
+        };
+        let began = Instant::now();
+        while !inside(dir.path().join("partitions")).flat_map(inside).any(has_it) {
+            assert!(began.elapsed() < Duration::from_secs(30), "{value:?} is in memory alone");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+    broker.stop();
+}

@@ -98,7 +98,7 @@ pub(crate) enum Writer {
 enum Work {
     /// Flush, with a sync or without.
     Flush(bool),
-    /// Someone else flushed: tell who waits.
+    /// Someone else flushed, or something is due sooner: tell who waits, and look again.
     Settle,
     Close,
 }
@@ -465,9 +465,7 @@ impl HostedPartition {
 
     /// Whether the flush task has nothing to do now, and looks again in time.
     fn flusher_may_rest(&self) -> bool {
-        self.flusher_rests_until.get() <= self.due()
-            && !self.look_again.get()
-            && self.work().is_none()
+        !self.look_again.get() && self.work().is_none()
     }
 
     /// What there is to do, if anything.
@@ -493,7 +491,11 @@ impl HostedPartition {
             return waits.then_some(Work::Flush(true));
         }
         let durable = self.wants_sync();
-        self.log.is_dirty(durable).then_some(Work::Flush(durable))
+        if self.log.is_dirty(durable) {
+            return Some(Work::Flush(durable));
+        }
+        // To be woken is not enough: its timer is set anew only after some work.
+        (self.due() < self.flusher_rests_until.get()).then_some(Work::Settle)
     }
 
     async fn flush_until_closed<H: Host>(self: Rc<Self>, host: Rc<H>) {
