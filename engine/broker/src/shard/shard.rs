@@ -741,7 +741,9 @@ impl Shard {
         let mut clean = all_closed.get();
         for home in self.homes() {
             let Some(journal) = home.journal() else { continue };
-            if let Err(error) = if clean { journal.close().await } else { Ok(()) } {
+            if !clean {
+                journal.stop().await;
+            } else if let Err(error) = journal.close().await {
                 crate::observe::logging::error!(
                     "{}: journal not closed: {error}",
                     home.path().display()

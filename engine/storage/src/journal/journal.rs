@@ -946,15 +946,20 @@ impl Journal {
         self.work.notify();
     }
 
+    /// Stops taking bytes, and writes nothing once this has returned: its logs may go. The next start reads it as after a kill.
+    pub async fn stop(&self) {
+        self.state.borrow_mut().closing = true;
+        self.work.notify();
+        self.work.until(|| (!self.runs.get()).then_some(())).await;
+    }
+
     /// Stops taking bytes and writes the snapshot that the next start reads. Every log must have
     /// been closed.
     ///
     /// # Errors
     /// The disk's.
     pub async fn close(&self) -> Result<(), StorageError> {
-        self.state.borrow_mut().closing = true;
-        self.work.notify();
-        self.work.until(|| (!self.runs.get()).then_some(())).await;
+        self.stop().await;
         if let Some(error) = &self.state.borrow().failed {
             return Err(error.clone());
         }
