@@ -4,6 +4,9 @@
 //! What was acknowledged by all that are in sync is there in the end, once, in its place, whoever leads; and no reader ever
 //! goes back.
 
+#[cfg(test)]
+mod scenes;
+
 use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
@@ -98,24 +101,7 @@ pub fn run_quorum(seed: u64) -> Outcome {
 fn run_under(seed: u64, own: bool) -> Outcome {
     let mut run = Run::new(seed, own);
     let began = run.world.now();
-    for broker in 1..=run.brokers {
-        run.start(broker);
-    }
-    run.wait("all brokers", |run| run.is_complete());
-    for (name, partitions, copies, in_sync_min) in TOPICS {
-        match &run.controllers {
-            Controllers::Model(node) => {
-                let mut controller = node.controller.borrow_mut();
-                assert!(controller.create(name, partitions, copies, in_sync_min));
-            }
-            Controllers::Own(own) => {
-                let copies = copies as i16;
-                let topic = Wanted::Topic(name.to_owned(), partitions, copies, in_sync_min);
-                own.wanted.borrow_mut().push(topic);
-            }
-        }
-    }
-    run.until_done();
+    run.set_up();
     run.start_clients();
     if let (Controllers::Model(node), 3) = (run.controllers.clone(), seed % 4) {
         let shared = Rc::clone(&run.shared);
@@ -193,6 +179,28 @@ impl Run {
             members,
             client,
         }
+    }
+
+    /// Starts the brokers, and makes the topics.
+    fn set_up(&mut self) {
+        for broker in 1..=self.brokers {
+            self.start(broker);
+        }
+        self.wait("all brokers", Self::is_complete);
+        for (name, partitions, copies, in_sync_min) in TOPICS {
+            match &self.controllers {
+                Controllers::Model(node) => {
+                    let mut controller = node.controller.borrow_mut();
+                    assert!(controller.create(name, partitions, copies, in_sync_min));
+                }
+                Controllers::Own(own) => {
+                    let copies = copies as i16;
+                    let topic = Wanted::Topic(name.to_owned(), partitions, copies, in_sync_min);
+                    own.wanted.borrow_mut().push(topic);
+                }
+            }
+        }
+        self.until_done();
     }
 
     fn start(&mut self, broker: i32) {
