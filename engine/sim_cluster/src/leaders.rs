@@ -167,7 +167,16 @@ impl Leaders {
 
 /// What a coordinator is asked for.
 pub(crate) const GROUP_KEY: i8 = 0;
-const TRANSACTION_KEY: i8 = 1;
+pub(crate) const TRANSACTION_KEY: i8 = 1;
+
+/// A batch of one record.
+pub(crate) fn in_transaction(producer: Producer, sequence: i32, value: u64) -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    builder.begin(0);
+    builder.set_producer(producer, sequence, true);
+    builder.push(0, None, Some(&value.to_be_bytes()), &[]);
+    builder.finish(Compression::None).to_vec()
+}
 
 /// What an error means for a transactional producer: it goes on, tries again, or begins anew.
 fn goes_on(error: ErrorCode) -> Option<bool> {
@@ -226,11 +235,7 @@ impl Leaders {
     ) -> (Send, bool) {
         const VERSION: i16 = 12;
         let value = self.shared.next_value();
-        let mut builder = BatchBuilder::default();
-        builder.begin(0);
-        builder.set_producer(producer, sequence, true);
-        builder.push(0, None, Some(&value.to_be_bytes()), &[]);
-        let batch = builder.finish(Compression::None).to_vec();
+        let batch = in_transaction(producer, sequence, value);
         let name = name_of(topic, partition);
         let mut send =
             Send { partition: name, value, offset: None, acknowledged: false, input: None };

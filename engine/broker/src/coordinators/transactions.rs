@@ -351,10 +351,15 @@ pub(crate) async fn prove(
         } else {
             shard.call(owner, move |there| async move { begin_proofs(&there, &theirs) }).await
         };
-        unknown.extend(begun);
+        for (w, proof) in begun {
+            match proof {
+                Ok(proof) => unknown.push((w, proof)),
+                Err(error) => drop(proofs.insert(w.index, Err(error))),
+            }
+        }
     }
     if unknown.is_empty() {
-        return Proofs::default();
+        return Proofs::new(proofs);
     }
     // The coordinator knows topics by their names.
     let image = shard.image();
@@ -469,14 +474,16 @@ async fn prove_here(
 }
 
 /// The partitions in which the producer has no transaction open.
-fn begin_proofs(shard: &Shard, written: &[Target]) -> Vec<(Target, Proof)> {
+fn begin_proofs(shard: &Shard, written: &[Target]) -> Vec<(Target, Result<Proof, ErrorCode>)> {
     let now_ms = clock::unix_ms();
     let begin = |w: &Target| {
-        // What is not there is refused later, with its own error.
-        let hosted = shard.hosted(w.id)?;
+        // Refused now: by the time of the append it may be led here, and would have no proof.
+        let Some(hosted) = shard.hosted(w.id) else {
+            return Some((w.clone(), Err(shard.why_absent(w.id))));
+        };
         let mut producers = hosted.producers.borrow_mut();
         let is_open = producers.is_open(w.producer);
-        (!is_open).then(|| (w.clone(), producers.begin_proof(w.producer.id, now_ms)))
+        (!is_open).then(|| (w.clone(), Ok(producers.begin_proof(w.producer.id, now_ms))))
     };
     written.iter().filter_map(begin).collect()
 }
@@ -485,6 +492,11 @@ fn begin_proofs(shard: &Shard, written: &[Target]) -> Vec<(Target, Proof)> {
 fn for_writer(error: ErrorCode, version: ClientVersion) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        // Who knows that word is told it by the handler.
+        ErrorCode::TransactionAbortable => ErrorCode::InvalidTxnState,
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => {
+            ErrorCode::NotEnoughReplicas
+        }
         ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorNotAvailable
             if version == ClientVersion::V1 =>
         {

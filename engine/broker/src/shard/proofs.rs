@@ -12,7 +12,15 @@ pub(crate) struct Proofs(Option<Arc<BTreeMap<u32, Result<Proof, ErrorCode>>>>);
 
 impl Proofs {
     pub(crate) fn new(of: BTreeMap<u32, Result<Proof, ErrorCode>>) -> Self {
-        Self(Some(Arc::new(of)))
+        Self((!of.is_empty()).then(|| Arc::new(of)))
+    }
+
+    /// The same, with these places refused.
+    pub(crate) fn refusing(mut self, places: &[(u32, ErrorCode)]) -> Self {
+        for &(index, error) in places {
+            Arc::make_mut(self.0.get_or_insert_default()).insert(index, Err(error));
+        }
+        self
     }
 
     /// The proof for what is at this place, if it needed one.

@@ -1,7 +1,11 @@
 //! What seeds meet too seldom, played step by step on whole brokers.
 
 use super::*;
+use crate::leaders::{TRANSACTION_KEY, in_transaction};
 use crate::peer::one_record;
+use model::{ErrorCode, Producer, TopicRef};
+use wire::header::read_response_header;
+use wire::{ApiKey, produce};
 
 /// The partition of this number is led by the broker of the next, at first.
 const WIDE: &str = TOPICS[0].0;
@@ -68,4 +72,43 @@ fn a_batch_that_has_rotted_is_read_from_every_leader() {
         run.until_whole_for(Duration::from_millis(100));
         assert_eq!(run.read_all(), before);
     }
+}
+
+async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
+    loop {
+        if let Some(producer) = leaders.init(id).await {
+            return producer;
+        }
+    }
+}
+
+#[test]
+fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
+    const VERSION: i16 = 12;
+    let mut run = calm();
+    let (producer, at) = run.visit(async |mut leaders| {
+        let producer = producer_of(&mut leaders, "t").await;
+        (producer, leaders.coordinator_of(TRANSACTION_KEY, "t").await.unwrap().address().ip())
+    });
+    let coordinator = (1..=3).find(|id| address_of(*id) == at).unwrap();
+    let (away, asked) = (run.members[coordinator as usize - 1].machine, coordinator % 3 + 1);
+    let mut peer = crate::peer::Peer::at(&run.shared, (address_of(asked), 9092).into());
+    run.world.pause(away, Duration::from_millis(100));
+    let to_all = async move |_| {
+        let batch = in_transaction(producer, 0, 1);
+        let (topic, parts) = (TopicRef::Name(WIDE), (0..3).map(|index| (index, &batch[..])));
+        let body = |out: &mut Vec<u8>| {
+            produce::put_transactional_request(out, VERSION, "t", 1000, topic, parts);
+        };
+        let frame = peer.exchange(ApiKey::Produce, VERSION, body).await.unwrap();
+        let (_, body) = read_response_header(&frame, ApiKey::Produce, VERSION).unwrap();
+        let mut errors = Vec::new();
+        produce::read_response(body, VERSION, |_, _, error, _| errors.push(error)).unwrap();
+        errors
+    };
+    let errors = run.visit_while(to_all, |run| {
+        run.world.run_for(Duration::from_millis(20));
+        run.elect_others();
+    });
+    assert!(errors.iter().copied().all(ErrorCode::is_retriable), "{errors:?}");
 }

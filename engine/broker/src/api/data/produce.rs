@@ -375,10 +375,13 @@ async fn prove_all(
     produce: &ProduceRequest<'_>,
     version: i16,
 ) -> Proofs {
+    // By the time of the append they may be known, and would have no proof.
+    let mut unknown = Vec::new();
     let targets: Vec<Target> = {
         let image = shard.image();
         let target = |(index, asked): (usize, ProducePartition<'_>)| {
-            let (topic, id) = resolve(&image, &asked).ok()?;
+            let resolved = resolve(&image, &asked);
+            let (topic, id) = resolved.map_err(|error| unknown.push((index as u32, error))).ok()?;
             rights.topic(Operation::Write, &topic.name).ok()?;
             let (batch, _) = RecordBatch::split_first(asked.records?).ok()?;
             let producer = batch.producer().filter(|_| batch.is_transactional())?;
@@ -388,7 +391,9 @@ async fn prove_all(
     };
     let joins = version >= JOINS_SINCE_VERSION;
     let client = if joins { ClientVersion::V2 } else { ClientVersion::V1 };
-    prove(shard, produce.transactional_id.unwrap_or_default(), targets, client).await
+    prove(shard, produce.transactional_id.unwrap_or_default(), targets, client)
+        .await
+        .refusing(&unknown)
 }
 
 /// Internal topics are the broker's own to write.

@@ -95,13 +95,18 @@ async fn commit(
     let id = groups.partition_for(&asked.group_id).await?;
     let target = Target { index: 0, id, producer };
     let proofs = transactions.prove(&asked.transactional_id, vec![target], version).await;
-    let abortable = |error| match error {
+    let for_client = |error| match error {
         ErrorCode::InvalidTxnState if api_version >= ABORTABLE_SINCE => {
             ErrorCode::TransactionAbortable
         }
+        // This client knows a coordinator here, and no partition.
+        ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
+        ErrorCode::KafkaStorageError
+        | ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
         other => other,
     };
-    let proof = proofs.of(0).map_err(abortable)?;
+    let proof = proofs.of(0).map_err(for_client)?;
     let for_coordinator = TxnOffsetCommitRequest::clone(asked);
     let step = move |here: Here<'_>, coordinator: &mut GroupCoordinator, now| {
         coordinator.commit_in_transaction(now, &for_coordinator, &here.topics())
