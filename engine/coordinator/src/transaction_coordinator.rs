@@ -34,6 +34,8 @@ pub struct Ending {
     pub marker: Marker,
     /// Which.
     pub partitions: Vec<(String, i32)>,
+    /// As `TransactionCoordinator::read_again` was told.
+    reading: i32,
 }
 
 /// What a step brings about, besides what it returns. None of it leaves before the records are
@@ -64,6 +66,7 @@ pub struct TransactionCoordinator {
     effects: TransactionEffects,
     /// The epoch that markers carry: grows with each time the log was taken over.
     epoch: i32,
+    reading: i32,
 }
 
 impl TransactionCoordinator {
@@ -76,7 +79,14 @@ impl TransactionCoordinator {
             deadlines: BTreeSet::new(),
             effects: TransactionEffects::default(),
             epoch,
+            reading: 0,
         }
+    }
+
+    /// The same, whose log is read for this time, perhaps in one epoch: endings of another time are not its own.
+    #[must_use]
+    pub fn read_again(self, reading: i32) -> Self {
+        Self { reading, ..self }
     }
 
     /// What the steps since the last call brought about.
@@ -177,6 +187,7 @@ impl TransactionCoordinator {
                 coordinator_epoch: self.epoch,
             },
             partitions: transaction.partitions.iter().cloned().collect(),
+            reading: self.reading,
         });
     }
 
@@ -431,6 +442,7 @@ impl TransactionCoordinator {
     pub fn is_current(&self, ending: &Ending) -> bool {
         let known = self.transactions.get(&ending.transactional_id);
         ending.marker.coordinator_epoch == self.epoch
+            && ending.reading == self.reading
             && known.is_some_and(|transaction| {
                 transaction.state.is_ending() && transaction.producer == ending.marker.producer
             })
@@ -587,7 +599,10 @@ mod tests {
 
         /// What a start finds.
         fn restart(&mut self) {
-            let mut coordinator = TransactionCoordinator::new(config(), self.coordinator.epoch + 1);
+            self.read_into(TransactionCoordinator::new(config(), self.coordinator.epoch + 1));
+        }
+
+        fn read_into(&mut self, mut coordinator: TransactionCoordinator) {
             for record in &self.log {
                 coordinator.replay(&record.key, record.value.as_deref()).unwrap();
             }
@@ -624,6 +639,20 @@ mod tests {
         assert_eq!(rig.end(producer, true, ClientVersion::V1), Ok(producer));
         assert_eq!(rig.end(producer, false, ClientVersion::V1).map(drop), invalid);
         assert_eq!(rig.coordinator.verify(T, producer, &a), invalid);
+    }
+
+    #[test]
+    fn an_ending_from_before_the_log_was_read_again_does_not_end_the_next_transaction() {
+        let mut rig = Rig::new();
+        let producer = rig.init(None).unwrap();
+        rig.add(producer).unwrap();
+        rig.end(producer, true, ClientVersion::V1).unwrap();
+        let commit = rig.endings[0].clone();
+        rig.read_into(TransactionCoordinator::new(config(), 1).read_again(1));
+        rig.complete();
+        rig.add(producer).unwrap();
+        rig.end(producer, false, ClientVersion::V1).unwrap();
+        assert!(!rig.coordinator.is_current(&commit));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Marker, Producer, ProducerId, TopicPartition};
 use partition::Proof;
 use runtime::notify::Notify;
+use runtime::turns::Turns;
 use runtime::{clock, timer};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +59,8 @@ pub(crate) fn last_coordinator_epoch(start: LeaderEpoch) -> i32 {
 #[derive(Default)]
 pub(crate) struct Ended {
     completed: Notify,
+    /// By transactional id: markers from before the state was read anew may be under way still.
+    telling: Rc<Turns<String>>,
 }
 
 impl Machine for TransactionCoordinator {
@@ -70,7 +73,7 @@ impl Machine for TransactionCoordinator {
         // In a cluster it is the leader's, as other brokers have it.
         let is_member = shard.node.is_member();
         let epoch = if is_member { epoch.0 } else { coordinator_epoch(epoch, loads) };
-        Self::new(shard.node.config.transactions.clone(), epoch)
+        Self::new(shard.node.config.transactions.clone(), epoch).read_again(loads)
     }
 
     fn partitions(shard: &Shard) -> i32 {
@@ -132,6 +135,8 @@ async fn tell(log: Rc<TransactionLog>, shard: Rc<Shard>, ending: Ending, decided
     if log.until_durable(decided).await.is_err() {
         return;
     }
+    let turn = log.beside.telling.take(ending.transactional_id.clone());
+    turn.come().await;
     let mut left = ending.partitions.clone();
     loop {
         // Whoever read the state anew tells it from then on.
