@@ -133,6 +133,10 @@ impl Transaction {
         self.state =
             if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         (self.deadline, self.updated_ms) = (None, unix_ms);
+        if !bumps {
+            // Partitions would take its marker for one that they have had.
+            self.client_version = 0;
+        }
         if bumps {
             if self.producer.epoch >= EPOCH_LAST {
                 self.next_id = Some(fresh);

@@ -34,6 +34,8 @@ pub struct Ending {
     pub marker: Marker,
     /// Which.
     pub partitions: Vec<(String, i32)>,
+    /// 2 if the marker has an epoch in which the transaction wrote nothing (KIP-1228).
+    pub transaction_version: i8,
     /// As `TransactionCoordinator::read_again` was told.
     reading: i32,
 }
@@ -187,6 +189,7 @@ impl TransactionCoordinator {
                 coordinator_epoch: self.epoch,
             },
             partitions: transaction.partitions.iter().cloned().collect(),
+            transaction_version: transaction.client_version.clamp(0, 2) as i8,
             reading: self.reading,
         });
     }
@@ -653,6 +656,20 @@ mod tests {
         rig.add(producer).unwrap();
         rig.end(producer, false, ClientVersion::V1).unwrap();
         assert!(!rig.coordinator.is_current(&commit));
+    }
+
+    #[test]
+    fn a_marker_is_of_version_2_only_with_a_new_epoch() {
+        for (ended_as, version) in [(ClientVersion::V1, 0), (ClientVersion::V2, 2)] {
+            let mut rig = Rig::new();
+            let (producer, joins) = (rig.init(None).unwrap(), [("a".to_owned(), 0)]);
+            rig.coordinator
+                .add_partitions(rig.now, T, producer, &joins, ClientVersion::V2)
+                .unwrap();
+            rig.end(producer, true, ended_as).unwrap();
+            rig.restart();
+            assert_eq!(rig.complete().transaction_version, version);
+        }
     }
 
     #[test]

@@ -254,6 +254,18 @@ impl Producers {
         Ok(())
     }
 
+    /// Whether a marker that begins an epoch is in the log already (KIP-1228).
+    ///
+    /// # Errors
+    /// `InvalidProducerEpoch`: it is, and would end the producer's next transaction.
+    pub fn has_had(&self, marker: &Marker) -> Result<bool, ErrorCode> {
+        if self.is_open(marker.producer) {
+            return Err(ErrorCode::InvalidProducerEpoch);
+        }
+        let entry = self.entries.get(&marker.producer.id);
+        Ok(entry.is_some_and(|entry| entry.epoch == marker.producer.epoch))
+    }
+
     /// A marker that an operator writes: it is no coordinator's, and must not keep the real one out.
     #[must_use]
     pub fn by_operator(&self, marker: Marker) -> Marker {

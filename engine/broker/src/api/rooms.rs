@@ -221,10 +221,14 @@ impl<'a> Partitions<'a> {
     pub(crate) async fn mark(
         self,
         marker: Marker,
+        transaction_version: i8,
         partitions: Vec<TopicPartition>,
     ) -> Vec<Result<(), ErrorCode>> {
-        let writer =
-            if self.0.image().has_peers() { Writer::Coordinator } else { Writer::Operator };
+        let writer = match (self.0.image().has_peers(), transaction_version) {
+            (false, _) => Writer::Operator,
+            (true, 2..) => Writer::CoordinatorWithNewEpoch,
+            (true, _) => Writer::Coordinator,
+        };
         transactions::mark(self.0, marker, partitions, writer).await
     }
 }

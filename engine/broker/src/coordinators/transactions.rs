@@ -32,7 +32,7 @@ pub(crate) type TransactionLog = StateLog<TransactionCoordinator>;
 /// Markers that could not be written are tried again after so long.
 const RETRY: Duration = Duration::from_millis(200);
 /// The versions that are spoken with other brokers.
-const MARKERS_VERSION: i16 = 1;
+const MARKERS_VERSION: i16 = 2;
 const PROOFS_VERSION: i16 = 5;
 /// So long a client that ends its transaction is kept waiting for the markers; what it does next
 /// finds them there then. Its outcome is decided before, whatever happens.
@@ -144,7 +144,7 @@ async fn tell(log: Rc<TransactionLog>, shard: Rc<Shard>, ending: Ending, decided
         if !is_current || log.hosted().is_closing() || shard.stopping.get() {
             return;
         }
-        left = mark_all(&shard, &ending.marker, left).await;
+        left = mark_all(&shard, &ending, left).await;
         if left.is_empty() {
             break;
         }
@@ -166,7 +166,7 @@ async fn tell(log: Rc<TransactionLog>, shard: Rc<Shard>, ending: Ending, decided
 /// Writes a marker to partitions; returns those where it is to be tried again.
 async fn mark_all(
     shard: &Rc<Shard>,
-    marker: &Marker,
+    ending: &Ending,
     partitions: Vec<(String, i32)>,
 ) -> Vec<(String, i32)> {
     // A topic that is gone has nothing to end. Shards learn of a new one one after another, the first
@@ -188,7 +188,7 @@ async fn mark_all(
     let ids: Vec<TopicPartition> = known.iter().map(|(id, _)| *id).collect();
     let mut left = Vec::new();
     for ((_, partition), result) in
-        known.into_iter().zip(mark(shard, *marker, ids, Writer::Coordinator).await)
+        known.into_iter().zip(mark(shard, ending.marker, ids, Writer::Coordinator).await)
     {
         match result {
             Ok(()) => {}
@@ -197,7 +197,7 @@ async fn mark_all(
         }
     }
     for (leader, partitions) in elsewhere {
-        left.extend(mark_at(shard, leader, marker, partitions).await);
+        left.extend(mark_at(shard, leader, ending, partitions).await);
     }
     left
 }
@@ -206,7 +206,7 @@ async fn mark_all(
 async fn mark_at(
     shard: &Rc<Shard>,
     leader: BrokerId,
-    marker: &Marker,
+    ending: &Ending,
     partitions: Vec<(String, i32)>,
 ) -> Vec<(String, i32)> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
@@ -214,13 +214,14 @@ async fn mark_at(
         topics.entry(topic.clone()).or_default().push(*index);
     }
     let topic = |(name, partition_indexes)| WritableTxnMarkerTopic { name, partition_indexes };
+    let marker = ending.marker;
     let marker = WritableTxnMarker {
         producer_id: marker.producer.id.0,
         producer_epoch: marker.producer.epoch,
         transaction_result: marker.commit,
         topics: topics.into_iter().map(topic).collect(),
         coordinator_epoch: marker.coordinator_epoch,
-        transaction_version: 0,
+        transaction_version: ending.transaction_version,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     let answer: Result<WriteTxnMarkersResponse, String> =

@@ -90,6 +90,8 @@ struct AckWaiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
     Coordinator,
+    /// One on another broker, whose marker begins an epoch of the producer (KIP-1228): what it sent twice may come late.
+    CoordinatorWithNewEpoch,
     /// By WriteTxnMarkers.
     Operator,
 }
@@ -349,10 +351,13 @@ impl HostedPartition {
         self.check_writable()?;
         host.check_leads(self.id)?;
         let marker = &match writer {
-            Writer::Coordinator => *marker,
+            Writer::Coordinator | Writer::CoordinatorWithNewEpoch => *marker,
             Writer::Operator => self.producers.borrow().by_operator(*marker),
         };
         self.producers.borrow().check_marker(marker)?;
+        if writer == Writer::CoordinatorWithNewEpoch && self.producers.borrow().has_had(marker)? {
+            return Ok(self.log.log_end());
+        }
         let mut builder = BatchBuilder::default();
         self.append_own(host, marker.put(&mut builder, clock::unix_ms()))
     }

@@ -5,6 +5,9 @@ use crate::leaders::{TRANSACTION_KEY, in_transaction};
 use crate::peer::one_record;
 use model::{ErrorCode, Producer, TopicRef};
 use wire::header::read_response_header;
+use wire::messages::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
 use wire::{ApiKey, produce};
 
 /// The partition of this number is led by the broker of the next, at first.
@@ -111,4 +114,33 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
         run.elect_others();
     });
     assert!(errors.iter().copied().all(ErrorCode::is_retriable), "{errors:?}");
+}
+
+#[test]
+fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
+    let mut run = calm();
+    let committed = run.visit(async |mut leaders| {
+        let first = producer_of(&mut leaders, "t").await;
+        let (committed, _) = leaders.send_in("t", first, 0, (WIDE, 0), 0).await;
+        let next = leaders.end("t", first, true, 0).await.unwrap();
+        let topic = WritableTxnMarkerTopic { name: WIDE.to_owned(), partition_indexes: vec![0] };
+        let late = WritableTxnMarker {
+            producer_id: next.id.0,
+            producer_epoch: next.epoch,
+            transaction_result: true,
+            topics: vec![topic],
+            coordinator_epoch: 0,
+            transaction_version: 2,
+        };
+        let late = WriteTxnMarkersRequest { markers: vec![late] };
+        for (sequence, expected) in [(0, ErrorCode::None), (1, ErrorCode::InvalidProducerEpoch)] {
+            let leader = leaders.of(WIDE, 0).await.unwrap();
+            let told: WriteTxnMarkersResponse = leader.ask(&late, 2).await.unwrap();
+            assert_eq!(told.markers[0].topics[0].partitions[0].error_code, expected.code());
+            assert!(leaders.send_in("t", next, sequence, (WIDE, 0), 0).await.1);
+        }
+        leaders.end("t", next, false, 0).await.unwrap();
+        committed.value
+    });
+    assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(0, committed)]);
 }

@@ -28,7 +28,8 @@ pub(crate) async fn handle(
             slice.rest().await;
             let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
             let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
-            let mut results = partitions.mark(marker, found).await.into_iter();
+            let mut results =
+                partitions.mark(marker, asked.transaction_version, found).await.into_iter();
             let one = |index: &i32| {
                 let result = match known(index) {
                     Some(_) => results.next().expect("a result for each that is known"),
