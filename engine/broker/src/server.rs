@@ -644,6 +644,12 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     let metrics = bind_metrics(&config).await?;
     let controller = bind_controller(&config).await?;
     drop(probes);
+    // Shards that are not told as brokers share a port.
+    let of_shard = |shard: usize| {
+        let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
+        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
+    };
+    let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
     // The directories only then: a start that cannot listen has not touched them.
     let mut found =
         find(&config.data_dirs, config.node_id).await.map_err(|error| error.to_string())?;
@@ -663,12 +669,6 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     tell_left(&recovery.left);
     let memory_dir = tell_memory(&data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
-    // Shards that are not told as brokers share a port.
-    let of_shard = |shard: usize| {
-        let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
-        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
-    };
-    let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
     let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
     let beside = start_controller(&mut config, controller, &own_cluster_id, brings)?;
     let served = config.listeners.iter().zip(&addresses);
