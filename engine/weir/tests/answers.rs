@@ -77,7 +77,7 @@ fn a_topic_is_described_by_its_id_whatever_name_stands_beside_it() {
 #[test]
 fn what_exists_is_said_first_when_a_topic_is_made() {
     let broker = Broker::start(&[]);
-    let mut client = broker.client();
+    let mut client = broker.client().patient();
     client.create("t", 1);
     // Connect and MirrorMaker 2 ask for three replicas and go on when the topic is there.
     assert_eq!(codes(&create(&mut client, vec![topic("t", 1, 3)])), [TOPIC_EXISTS]);

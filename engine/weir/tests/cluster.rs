@@ -11,7 +11,7 @@ use runtime::fs::TemporaryDir;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use wire::messages::*;
@@ -19,8 +19,13 @@ use wire::messages::*;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn free_ports<const N: usize>() -> [u16; N] {
-    let taken = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    taken.map(|listener| listener.local_addr().unwrap().port())
+    [(); N].map(|()| common::free_port())
+}
+
+/// Makes a topic; it may be there from a try whose answer was that the controller has changed.
+fn made(client: &mut Client, topic: &str, partitions: i32) -> Option<()> {
+    let told = client.try_create(topic, partitions);
+    matches!(told, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
 }
 
 /// Dropping them is kill -9.
@@ -142,7 +147,7 @@ impl Cluster {
             let made = ErrorCode::from_code(made.topics[0].error_code);
             matches!(made, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
         });
-        Client::connect(&leader)
+        Client::connect(&leader).patient()
     }
 
     fn signal(&self, which: usize, signal: &str) {
@@ -178,7 +183,7 @@ impl Cluster {
                 if TcpStream::connect(&address).is_err() {
                     continue;
                 }
-                if let Some(said) = ask(&mut Client::connect(&address)) {
+                if let Some(said) = ask(&mut Client::connect(&address).patient()) {
                     return said;
                 }
             }
@@ -198,10 +203,7 @@ impl Drop for Cluster {
 fn what_three_have_acknowledged_is_there_after_all_of_them_were_killed() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until(|client| {
-        let made = client.try_create("t", 1);
-        matches!(made, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
-    });
+    cluster.until(|client| made(client, "t", 1));
     let mut acknowledged = Vec::new();
     for round in 0..3 {
         for records in 1..=5 {
@@ -243,14 +245,14 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
         assert!(cluster.does(&["add-controller", &broker]).1.contains("is no controller"));
     }
     cluster.until_voters_are(&[1, 2, 3]);
-    cluster.until(|client| (client.try_create("t", 3) == ErrorCode::None).then_some(()));
+    cluster.until(|client| made(client, "t", 3));
     cluster.until_done(&["balance", "--replication-factor", "2", "--without", "3", "--execute"]);
     let (_, said) = cluster.does(&["balance", "--execute"]);
     assert!(!said.contains(": 0 replicas"), "all have their part again: {said}");
     // Its machine is replaced: a new disk, and nobody says that it is to vote again.
     cluster.kill_one(0);
     std::fs::remove_dir_all(cluster.dir.path().join("0")).unwrap();
-    cluster.until(|client| (client.try_create("u", 1) == ErrorCode::None).then_some(()));
+    cluster.until(|client| made(client, "u", 1));
     cluster.nodes[0] = start(&cluster, 0, cluster.controllers[2]);
     let has_all = |row: &Value| row["role"] == "votes" && row["behind"].as_i64() == Some(0);
     let until = Instant::now() + PATIENCE;
@@ -268,7 +270,7 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
     cluster.until_done(&["remove-controller", &active.to_string()]);
     let left: Vec<i64> = [1, 2, 3].into_iter().filter(|id| *id != active).collect();
     assert_ne!(cluster.until_voters_are(&left), active);
-    cluster.until(|client| (client.try_create("v", 1) == ErrorCode::None).then_some(()));
+    cluster.until(|client| made(client, "v", 1));
     assert!(cluster.does(&["remove-controller", &active.to_string()]).1.contains("has no vote"));
 }
 
@@ -278,7 +280,17 @@ fn one_controller_is_left_and_told_to_decide_alone() {
     let mut cluster = Cluster::new();
     cluster.start();
     cluster.until_voters_are(&[1, 2, 3]);
-    cluster.until(|client| (client.try_create("t", 1) == ErrorCode::None).then_some(()));
+    // The one that is left is to have the record, and to know of its topic.
+    cluster.until(|client| {
+        let told: DescribeClusterResponse = client.ask(&DescribeClusterRequest::default(), 0);
+        (told.brokers.len() == 3).then_some(())
+    });
+    cluster.until(|client| made(client, "t", 1));
+    cluster.until(|_| {
+        let (_, said) = cluster.does(&["controllers", "--format", "json"]);
+        let rows: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
+        rows.iter().any(|row| row["controller"] == 1 && row["behind"] == 0).then_some(())
+    });
     let offset = cluster.until(|client| match client.produce("t", -1, &batch(3, 100)) {
         Some((0, offset)) => Some(offset),
         _ => None,
@@ -319,7 +331,7 @@ fn one_controller_is_left_and_told_to_decide_alone() {
     }
     cluster.until_voters_are(&[1, 2, 3]);
     cluster.until(|client| fetch_all(client, 0, 0).0.contains_key(&offset).then_some(()));
-    cluster.until(|client| (client.try_create("u", 3) == ErrorCode::None).then_some(()));
+    cluster.until(|client| made(client, "u", 3));
 }
 
 const BEGINS: [&str; 2] = ["--process.roles=broker,controller", "--node.id=1"];
@@ -388,7 +400,7 @@ fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
 fn a_node_may_be_restarted_once_the_others_have_all() {
     let mut cluster = Cluster::new();
     cluster.start();
-    cluster.until(|client| (client.try_create("t", 3) == ErrorCode::None).then_some(()));
+    cluster.until(|client| made(client, "t", 3));
     let (may, said) = cluster.may_restart(&["2", "--wait"]);
     assert!(may && said.contains("node 2 may be restarted"), "{said}");
     assert!(!cluster.may_restart(&["7"]).0, "there is none");
@@ -663,7 +675,7 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
     cluster.until(|_| {
         TcpStream::connect(&shadow).ok()?;
         let (written, _) = fetch_all(&mut leader, 0, 0);
-        (fetch_all(&mut Client::connect(&shadow), 0, 0).0 == written).then_some(())
+        (fetch_all(&mut Client::connect(&shadow).patient(), 0, 0).0 == written).then_some(())
     });
     write_until(&mut leader, ErrorCode::None, &[1, 2]);
     cluster.signal(2, "TERM");

@@ -67,13 +67,21 @@ fn every_stage_of_a_request_is_told_with_how_long_it_took() {
         put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
     });
     waiting.send(&frame);
-    std::thread::sleep(Duration::from_millis(200));
+    std::thread::sleep(Duration::from_secs(1));
     let began = Instant::now();
     let frame = client.produce_frame("t", -1, &batches);
     client.send(&frame);
     assert!(client.receive().is_some() && waiting.receive().is_some());
     assert!(began.elapsed() < Duration::from_secs(10));
-    let answer = asked(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+    // A send is counted after its client has it.
+    let answer = loop {
+        let answer = asked(&free, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n");
+        let sends = value(&answer, "weir_stage_seconds_count{stage=\"send\"}");
+        if sends >= 23.0 || began.elapsed() > Duration::from_secs(30) {
+            break answer;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    };
     let (head, metrics) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");
     let count = |stage: &str| {

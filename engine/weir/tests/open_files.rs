@@ -16,6 +16,10 @@ fn is_served(client: &mut Client) -> bool {
     hears(client, Duration::from_millis(300))
 }
 
+fn is_served_at_all(client: &mut Client) -> bool {
+    is_served(client) || hears(client, Duration::from_secs(10))
+}
+
 fn hears(client: &Client, within: Duration) -> bool {
     client.stream.set_read_timeout(Some(within)).unwrap();
     let heard = client.stream.peek(&mut [0]).is_ok_and(|bytes| bytes > 0);
@@ -27,13 +31,14 @@ fn hears(client: &Client, within: Duration) -> bool {
 fn connections_beyond_the_limit_wait_until_one_is_closed() {
     let broker = Broker::start(&["--weir.shards", "2", "--max.connections", "5"]);
     let mut open: Vec<Client> = (0..5).map(|_| broker.client()).collect();
-    assert!(open.iter_mut().all(is_served));
+    assert!(open.iter_mut().all(is_served_at_all));
     let mut late: Vec<Client> = (0..4).map(|_| broker.client()).collect();
     assert!(!late.iter_mut().any(is_served), "five are open");
     drop(open.drain(..2));
     // Which of them come next is the kernel's choice of a shard.
-    std::thread::sleep(Duration::from_millis(500));
     let heard = |client: &&Client| hears(client, Duration::from_millis(100));
+    assert!((0..50).any(|_| late.iter().filter(heard).count() >= 2), "two have a place");
+    std::thread::sleep(Duration::from_millis(500));
     assert_eq!(late.iter().filter(heard).count(), 2);
     open.clear();
     assert!(late.iter().all(|client| hears(client, Duration::from_secs(5))), "all have come");
@@ -44,10 +49,10 @@ fn more_partitions_and_clients_than_files_are_served_or_wait() {
     const PARTITIONS: i32 = 500;
     // Logs may have 200 of them; 72 are left for connections.
     let mut broker = Broker::start_with_open_files(400, &["--weir.shards", "2"]);
-    let mut client = broker.client();
+    let mut client = broker.client().patient();
     client.create("t", PARTITIONS);
     let mut others: Vec<Client> = (0..71).map(|_| broker.client()).collect();
-    assert!(others.iter_mut().all(is_served));
+    assert!(others.iter_mut().all(is_served_at_all));
     let mut waits: Vec<Client> = (0..30).map(|_| broker.client()).collect();
     assert!(!waits.iter_mut().take(3).any(is_served));
     let records = batch(3, 100);

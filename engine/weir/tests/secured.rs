@@ -4,13 +4,12 @@
 mod common;
 
 use common::sharer::Sharer;
-use common::{Broker, Client, batch, fetch_all, weir};
+use common::{Broker, Client, batch, fetch_all, free_port, weir};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::fs::TemporaryDir;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::io::Read as _;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -28,10 +27,6 @@ impl Drop for Running {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
 fn start(file: &Path) -> Running {
@@ -210,7 +205,7 @@ fn nodes_of_a_cluster_know_each_other_by_tls_and_password() {
     let boss = client_file(dir.path(), "boss", "SASL_SSL", "PLAIN", "boss");
     let at =
         ports.iter().map(|[port, _]| format!("localhost:{port}")).collect::<Vec<_>>().join(",");
-    let create = ["topic", "create", "t", "--partitions", "3", "-b", &at];
+    let create = ["topic", "create", "t", "--if-not-exists", "--partitions", "3", "-b", &at];
     until("the cluster makes a topic", || admin(&create, &boss).0);
     let all_in_sync = || {
         let (done, lacking) = admin(

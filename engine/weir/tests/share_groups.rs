@@ -70,13 +70,13 @@ fn others_get_the_records_of_who_is_gone() {
 
 #[test]
 fn locks_run_out_unless_they_are_renewed_and_tries_are_counted() {
-    let broker = with_ten(&["--group.share.record.lock.duration.ms", "1000"]);
+    let broker = with_ten(&["--group.share.record.lock.duration.ms", "3000"]);
     let mut client = broker.client();
     assert_eq!(set_on_group(&mut client, "g", "share.delivery.count.limit", "2"), 0);
     let mut first = Sharer::join(broker.client(), "g", "a", "t");
     let mut second = Sharer::join(broker.client(), "g", "b", "t");
     assert_eq!(first.fetch(vec![]).0, [given(0, 9, 1)]);
-    let renewed_until = Instant::now() + Duration::from_millis(2_500);
+    let renewed_until = Instant::now() + Duration::from_millis(7_500);
     while Instant::now() < renewed_until {
         assert_eq!(first.fetch(vec![said(0, 4, RENEW)]).1, 0);
         let others = second.fetch(vec![]).0;

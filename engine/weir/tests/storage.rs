@@ -102,9 +102,8 @@ const WRITERS: i32 = 3;
 type Acked = (i32, i64, u32);
 
 /// Writes to the partitions of `writer` until the broker is gone.
-fn write(address: &str, writer: i32, seed: u64, acked: &std::sync::mpsc::Sender<Acked>) {
+fn write(mut client: Client, writer: i32, seed: u64, acked: &std::sync::mpsc::Sender<Acked>) {
     let mut random = Random::new(seed);
-    let mut client = Client::connect(address);
     let mut builder = BatchBuilder::default();
     for number in 0i64.. {
         let mut batches = Vec::new();
@@ -182,9 +181,9 @@ fn nothing_acknowledged_is_lost_by_kill_9() {
         let (sender, receiver) = channel();
         let writers: Vec<_> = (0..WRITERS)
             .map(|writer| {
-                let (address, sender) = (broker.address.clone(), sender.clone());
+                let (client, sender) = (broker.client(), sender.clone());
                 let seed = random.next_u64();
-                std::thread::spawn(move || write(&address, writer, seed, &sender))
+                std::thread::spawn(move || write(client, writer, seed, &sender))
             })
             .collect();
         std::thread::sleep(Duration::from_millis(20 + random.below(250)));
@@ -240,7 +239,7 @@ fn a_missing_directory_is_waited_for() {
 fn bytes_under(dir: &Path) -> u64 {
     let mut total = 0;
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        let meta = entry.metadata().unwrap();
+        let Ok(meta) = entry.metadata() else { continue };
         total += if meta.is_dir() { bytes_under(&entry.path()) } else { meta.len() };
     }
     total

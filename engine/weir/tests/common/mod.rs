@@ -60,6 +60,12 @@ impl Client {
         out
     }
 
+    /// The same, for answers that wait for an election or for much work of a disk.
+    pub(crate) fn patient(self) -> Self {
+        self.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        self
+    }
+
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).expect("the broker reads");
     }
@@ -377,4 +383,14 @@ pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<Found>, ErrorCode) 
         }
     });
     (found, error)
+}
+
+/// A port that no other test gets while it is not in use: the kernel gives out none so low.
+pub(crate) fn free_port() -> u16 {
+    use std::sync::atomic::{AtomicU16, Ordering};
+    static GIVEN: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + (std::process::id() % 40) as u16 * 200;
+    std::iter::repeat_with(|| first + GIVEN.fetch_add(1, Ordering::Relaxed))
+        .find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err())
+        .unwrap()
 }
