@@ -86,8 +86,18 @@ impl Target {
         (!pids.is_empty()).then(|| all.fold(self.before.get(), sum))
     }
 
-    /// Which of the embedded brokers is meant.
+    /// Which of the embedded brokers is meant. During an election that is none yet.
     async fn find(&self, whom: Whom) -> Result<usize, String> {
+        let until = clock::now() + Duration::from_secs(10);
+        loop {
+            match self.find_now(whom).await {
+                Err(_) if clock::now() < until => timer::sleep(STEP).await,
+                found => return found,
+            }
+        }
+    }
+
+    async fn find_now(&self, whom: Whom) -> Result<usize, String> {
         if self.pids().len() < 2 {
             return Ok(0);
         }
