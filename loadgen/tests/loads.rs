@@ -8,7 +8,6 @@ use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Command;
 
 /// Runs it; the result and the text. Every record must have come through once, whatever it was.
 fn verified(line: &str, more: &[&str]) -> (Value, String) {
@@ -112,7 +111,7 @@ fn a_warm_up_ends_once_all_has_settled() {
 
 /// Runs it in a directory: what has no `--output` leaves its results where it was started.
 fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+    let mut program = common::program();
     let output = program.args(args).current_dir(inside).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.code(), text + &String::from_utf8_lossy(&output.stderr))
@@ -143,11 +142,16 @@ fn a_topic_is_recorded_and_replayed_and_kafkas_tools_have_their_counterparts() {
     let (code, text) =
         run(&[&words("record --topic there --output")[..], &[path], &at].concat(), dir.path());
     assert!(code == Some(0) && text.contains("2,000 records"), "{text}");
-    let line = "--partitions 2 --duration 2s --warmup 300ms --quiet --replay-speed 2 --replay";
-    let (json, text) = verified(line, &[path]);
-    // 2000 records of one second at twice the speed; they begin anew when they are over.
-    let offered = json["throughput"]["offered_records"].as_f64().unwrap();
-    assert!((6500.0..8500.0).contains(&offered), "{offered}: {text}");
+    // They were made within a second, or less if their producer began late.
+    let recorded = std::fs::read_to_string(path).unwrap();
+    let time_of = |line: &str| line.split(',').next().unwrap().parse::<u64>().unwrap();
+    let times = recorded.lines().skip(1).map(time_of);
+    let long_ms = times.clone().max().unwrap() - times.min().unwrap() + 1;
+    let line = "--partitions 2 --warmup 300ms --quiet --replay-speed 2 --replay";
+    let (json, text) = verified(line, &[path, "--duration", &format!("{}ms", 2 * long_ms)]);
+    // Twice as long at twice the speed; they begin anew when they are over.
+    let offered = json["throughput"]["offered_records"].as_u64().unwrap();
+    assert!(offered.abs_diff(8000) < 500, "{offered} of {long_ms} ms: {text}");
     assert_eq!(json["throughput"]["record_bytes"], 100.0, "{text}");
 }
 

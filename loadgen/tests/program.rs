@@ -108,7 +108,7 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
 
 #[test]
 fn groups_grow_and_shrink_and_see_everything_once() {
-    let _machine = MACHINE.read();
+    let _machine = MACHINE.write();
     let dir = temporary();
     let args = "--rate 2000 --partitions 6 --groups 2 --consumers 3 --scale-consumers --duration 4s \
                 --warmup 500ms --heartbeat-interval-ms 100 --fetch-max-wait-ms 50 --quiet";
@@ -171,7 +171,7 @@ fn a_stall_of_the_broker_shows_in_the_percentiles() {
 
 #[test]
 fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
-    let _machine = MACHINE.read();
+    let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --topics 2 --groups 2 --consumers 2 --late-groups 1 --late-after 1s \
                 --duration 5s --warmup 300ms --fault kill@2s+500ms --heartbeat-interval-ms 200 \
@@ -197,7 +197,7 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
 
 #[test]
 fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
-    let _machine = MACHINE.read();
+    let _machine = MACHINE.write();
     let dir = temporary();
     // The cut comes first. Behind links that can be cut nobody sees that the active controller's process has ended: if
     // that one is wiped, it is back only after its session, and what follows falls behind the measured time.
@@ -223,7 +223,7 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
 fn a_stall_of_known_length_is_told_as_it_was() {
     let _machine = MACHINE.write();
     let dir = temporary();
-    let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
+    let output = common::program()
         .args(["selftest", "--rounds", "0", "--output"])
         .arg(dir.path().join("self"))
         .output()
@@ -265,7 +265,7 @@ fn a_generator_that_is_too_slow_says_so_and_blames_nobody_else() {
 /// As `loadgen`, without `--quiet`: what is to happen in the middle of a run happens once the program has measured for a
 /// second: it tells of that the second time. A fixed wait would fall before the start on a machine that is busy.
 fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> Output {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_loadgen"))
+    let mut child = common::program()
         .args(args)
         .arg("--output")
         .arg(output.path().join("result"))
@@ -291,7 +291,7 @@ fn loadgen_and(args: &[&str], output: &TemporaryDir, then: impl FnOnce(u32)) -> 
 }
 
 fn agent() -> (std::process::Child, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+    let mut command = common::program();
     command.args(["agent", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped());
     listening(&mut command)
 }
@@ -401,7 +401,7 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     assert!(text.contains("verdict: interrupted"), "{text}");
     let before = std::fs::read_to_string(path.join("report.html")).unwrap();
     std::fs::remove_file(path.join("report.html")).unwrap();
-    let again = Command::new(env!("CARGO_BIN_EXE_loadgen")).arg("report").arg(&path).output();
+    let again = common::program().arg("report").arg(&path).output();
     assert!(again.unwrap().status.success());
     assert_eq!(std::fs::read_to_string(path.join("report.html")).unwrap(), before);
     assert!(!before.contains("http"), "the page needs nothing from elsewhere");
@@ -413,7 +413,7 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     let end_to_end = &result["latency"]["end_to_end"];
     assert_eq!(omb["aggregatedEndToEndLatency99pct"], end_to_end["p99_ms"], "{text}");
     // The schema names every field of the result, and nothing is left out of it.
-    let schema = Command::new(env!("CARGO_BIN_EXE_loadgen")).arg("schema").output().unwrap();
+    let schema = common::program().arg("schema").output().unwrap();
     let schema: serde_json::Value = serde_json::from_slice(&schema.stdout).unwrap();
     for name in result.as_object().unwrap().keys() {
         assert!(schema["properties"][name].is_object(), "{name}");
@@ -425,7 +425,7 @@ fn commands_of_many_runs_leave_their_tables() {
     let _machine = MACHINE.read();
     let dir = temporary();
     let run = |line: &str, name: &str| {
-        let output = Command::new(env!("CARGO_BIN_EXE_loadgen"))
+        let output = common::program()
             .args(words(line))
             .arg("--output")
             .arg(dir.path().join(name))
@@ -496,7 +496,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
 
 #[test]
 fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
-    let _machine = MACHINE.read();
+    let _machine = MACHINE.write();
     let dir = temporary();
     let line = "--rate 2000 --partitions 3 --duration 4s --warmup 500ms --fault exec@1s=true --fault pause@2s+400ms --quiet";
     let output = loadgen(&words(line), &dir);

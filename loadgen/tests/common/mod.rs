@@ -2,17 +2,26 @@
 
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
+
+/// Where records go. These tests time the generator, and a disk that stalls has no part in that: memory, if there is much.
+fn place() -> PathBuf {
+    let memory = PathBuf::from("/dev/shm");
+    let has_room = runtime::fs::space(&memory).is_ok_and(|(_, free)| free > 8 << 30);
+    if has_room { memory } else { std::env::temp_dir() }
+}
+
+pub(crate) fn program() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+    command.env("TMPDIR", place());
+    command
+}
 
 pub(crate) fn loadgen(args: &[&str], output: &TemporaryDir) -> Output {
     let result = output.path().join("result");
     let _ = std::fs::remove_dir_all(&result);
-    Command::new(env!("CARGO_BIN_EXE_loadgen"))
-        .args(args)
-        .arg("--output")
-        .arg(&result)
-        .output()
-        .unwrap()
+    program().args(args).arg("--output").arg(&result).output().unwrap()
 }
 
 pub(crate) fn result(output: &TemporaryDir) -> serde_json::Value {
@@ -21,7 +30,7 @@ pub(crate) fn result(output: &TemporaryDir) -> serde_json::Value {
 }
 
 pub(crate) fn temporary() -> TemporaryDir {
-    TemporaryDir::new(&std::env::temp_dir(), "loadgen-test").unwrap()
+    TemporaryDir::new(&place(), "loadgen-test").unwrap()
 }
 
 /// A broker of its own: this program's embedded one, on a free port.
@@ -34,7 +43,7 @@ pub(crate) struct OwnBroker {
 impl OwnBroker {
     pub(crate) fn start() -> Self {
         let data = temporary();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_loadgen"));
+        let mut command = program();
         command
             .args(["embedded-broker", "--listeners", "127.0.0.1:0", "--log.dirs"])
             .arg(data.path());
