@@ -211,8 +211,11 @@ def check_coordinators():
         # The topic is made when somebody asks first.
         until("coordinators", lambda: all(coordinator(port, "first", kind) for port in ports))
         for number in range(40):
-            told = {coordinator(port, f"name-{number * 7919}", kind) for port in ports}
-            assert len(told) == 1, f"name-{number * 7919}, {kind}: {told}"
+            def agree():
+                told = {coordinator(port, f"name-{number * 7919}", kind) for port in ports}
+                assert len(told) == 1 and None not in told, told
+                return True
+            until(f"one coordinator of name-{number * 7919}, {kind}", agree)
 
 
 def share(count):

@@ -125,6 +125,8 @@ class Transactor(threading.Thread):
                     self.unknown.discard(number)
                     self.committed.add(number)
                 else:
+                    # Else nothing is sent, and the abort may find no transaction (librdkafka's issue 4849).
+                    producer.flush(60)
                     producer.abort_transaction(60)
                     self.aborted.add(number)
             except KafkaException as error:
@@ -139,7 +141,9 @@ class Transactor(threading.Thread):
         committed, aborted = set(self.committed), set(self.aborted)
         # A commit is answered once it is certain; it shows a moment later.
         time.sleep(1)
-        found = read()
+        found, deadline = read(), time.time() + 60
+        while time.time() < deadline and any(committed - {number for _, number in one} for one in found.values()):
+            found = read()
         # One may end while its partitions are read, one after the other.
         fewest = min(map(len, found.values())) if self.is_alive() else None
         seen = [[number for _, number in found[partition]][:fewest] for partition in range(self.count)]
