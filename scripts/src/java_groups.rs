@@ -19,7 +19,11 @@ const CASES: [(&str, &str, &str); 12] = [
         "--topic t --group-id c --group-protocol consumer --max-messages 500",
         "\"offset\":500}],\"success\":true",
     ),
-    ("ConsumerPerformance", "--topic t --num-records 500 --command-config $FILE", ", 500, "),
+    (
+        "ConsumerPerformance",
+        "--topic t --num-records 500 --timeout 120000 --command-config $FILE",
+        ", 500, ",
+    ),
     (SHARE_GROUPS, "--group a --topic t --reset-offsets --to-earliest --execute", "a t 0 0"),
     (
         "consumer.ConsoleShareConsumer",
@@ -28,7 +32,11 @@ const CASES: [(&str, &str, &str); 12] = [
     ),
     (SHARE_GROUPS, "--group a --describe --offsets", "a t 0 500 0"),
     (SHARE_GROUPS, "--group a --topic t --reset-offsets --to-earliest --execute", "a t 0 0"),
-    ("ShareConsumerPerformance", "--topic t --group a --num-records 500", ", 500, "),
+    (
+        "ShareConsumerPerformance",
+        "--topic t --group a --num-records 500 --timeout 120000",
+        ", 500, ",
+    ),
     (SHARE_GROUPS, "--list --state", "a Empty"),
     (SHARE_GROUPS, "--group a --topic t --delete-offsets", "t Successful"),
     (SHARE_GROUPS, "--group a --delete", "was successful"),

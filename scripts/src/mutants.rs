@@ -35,7 +35,7 @@ const LIST: &str = "engine/sim/mutants.toml";
 /// Of the quick mutants a check runs one in so many, others with each commit.
 const ONE_IN: usize = 24;
 /// Seeds that a check tries at most, where the one that is noted catches a mutant no more.
-const RUNS_OF_CHECK: u64 = 300;
+const RUNS_OF_CHECK: u64 = 3_000;
 
 impl Mutant {
     /// Whether a check can afford it: no broker is compiled for it, and no long search is needed if its seed has moved.
@@ -43,7 +43,7 @@ impl Mutant {
         let needs_broker = self.by.as_ref().is_some_and(|by| by.starts_with("weir"))
             || self.by.as_ref().is_some_and(|by| by.starts_with("broker"))
             || package_of(&self.rig) == "sim_cluster";
-        let is_rare = self.seed.is_some_and(|seed| seed.unsigned_abs() > RUNS_OF_CHECK / 3);
+        let is_rare = self.seed.is_some_and(|seed| seed.unsigned_abs() > RUNS_OF_CHECK / 30);
         !needs_broker && !is_rare
     }
 }

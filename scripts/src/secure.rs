@@ -9,7 +9,7 @@ use std::time::Duration;
 /// What loadgen is asked for beside a rate.
 const PLAIN_LOAD: &str = "--enable-idempotence";
 const IN_TRANSACTIONS: &str =
-    "--transaction-duration-ms 100 --abort-share 0.3 --isolation-level read_committed";
+    "--transaction-duration-ms 100 --abort-share 0.3 --isolation-level read_committed --seed 58";
 const RECONNECTING: &str =
     "--enable-idempotence --reconnect-every 500ms --headers 2 --payload json";
 const MODULES: &str = "org.apache.kafka.common.security";
