@@ -162,12 +162,16 @@ impl Controller {
 
     /// Whether a broker can lead a partition now.
     pub(crate) fn may_lead(&self, partition: &PartitionRecord, id: i32) -> bool {
+        self.is_active(id) && self.holds(partition, id)
+    }
+
+    /// Whether a broker has a replica of a partition, in no directory that it has lost.
+    pub(crate) fn holds(&self, partition: &PartitionRecord, id: i32) -> bool {
+        let Some(broker) = self.state.brokers.get(&id) else { return false };
         let place = partition.replicas.iter().position(|replica| *replica == id);
         let directory = place.and_then(|place| partition.directories.get(place));
-        let is_there = directory.is_none_or(|directory| {
-            *directory < LOST || self.state.brokers[&id].log_dirs.contains(directory)
-        });
-        place.is_some() && self.is_active(id) && is_there
+        let is_there = directory.is_none_or(|one| *one < LOST || broker.log_dirs.contains(one));
+        place.is_some() && is_there
     }
 
     /// In which directory each replica is, as far as that is known or can be no other.

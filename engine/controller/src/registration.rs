@@ -83,8 +83,8 @@ impl Controller {
         if let Some(known) = known.filter(|known| known.incarnation_id != asked.incarnation_id) {
             // It leads in no epoch in which it did before, and counts as one that has what it had only if it says so.
             let is_clean = asked.previous_broker_epoch == known.broker_epoch;
-            let lost_on = (!is_clean).then_some(id);
-            self.change_partitions(|_, partition| {
+            self.change_partitions(|me, partition| {
+                let lost_on = (!is_clean || !me.holds(partition, id)).then_some(id);
                 let has = partition.replicas.contains(&id);
                 has.then(|| Change { lost_on, ..Change::without(partition, id) })
             });
@@ -146,7 +146,8 @@ impl Controller {
         let record = UnregisterBrokerRecord { broker_id: id, broker_epoch: known.broker_epoch };
         self.write([MetadataRecord::UnregisterBrokerRecord(record)]);
         self.change_partitions(|_, partition| {
-            partition.isr.contains(&id).then(|| Change::without(partition, id))
+            let has = partition.replicas.contains(&id);
+            has.then(|| Change { lost_on: Some(id), ..Change::without(partition, id) })
         });
         self.heard.remove(&id);
         UnregisterBrokerResponse::default()

@@ -390,3 +390,32 @@ fn who_has_begun_anew_since_the_leader_saw_it_does_not_join() {
     assert_eq!(all.propose_seen(&seen), Err(ErrorCode::IneligibleReplica));
     assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
 }
+
+#[test]
+fn an_unregistered_broker_is_not_eligible() {
+    let mut all = Cluster::new(3);
+    all.silence(&[1]);
+    all.silence(&[2]);
+    assert_eq!(all.0.unregister(&UnregisterBrokerRequest { broker_id: 2 }).error_code, 0);
+    all.silence(&[3]);
+    assert_eq!(all.now(), (-1, vec![], vec![3]));
+}
+
+impl Cluster {
+    fn start_with_another_directory(&mut self, id: i32, previous: i64) {
+        let log_dirs = vec![directory(77)];
+        let asked = BrokerRegistrationRequest { log_dirs, ..registration(id, 2, previous) };
+        assert_eq!(self.0.register(&asked, CLUSTER).error_code, 0);
+        self.beat(id, |_| {});
+    }
+}
+
+#[test]
+fn who_stopped_in_order_and_lacks_a_directory_is_not_eligible() {
+    let mut all = Cluster::new(3);
+    all.silence(&[3]);
+    all.silence(&[2]);
+    assert_eq!(all.now(), (1, vec![1], vec![2]));
+    all.start_with_another_directory(2, all.epoch(2));
+    assert_eq!(all.now(), (1, vec![1], vec![]));
+}
