@@ -129,7 +129,8 @@ impl Controller {
         }
         let eligible = listed(&after.eligible_leader_replicas);
         let last = listed(&after.last_known_elr);
-        let next = match after.isr.is_empty() {
+        // Nobody is in sync, or only who lives and has it in no directory that is known yet.
+        let next = match after.isr.iter().all(|id| self.is_active(*id)) {
             true => after.replicas.iter().copied().find(|id| eligible.contains(id) && lives(id)),
             false => None,
         };

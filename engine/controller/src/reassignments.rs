@@ -63,6 +63,16 @@ impl Controller {
                     let why = "none of the replicas that it would go back to is in sync".to_owned();
                     return Err((ErrorCode::InvalidReplicaAssignment, why));
                 }
+                let eligible = known.eligible_leader_replicas.iter().flatten();
+                let whole = known.isr.iter().chain(eligible);
+                let needed = whole.clone().count().min(self.in_sync_min(topic)).min(replicas.len());
+                if whole.filter(|id| had(id)).count() < needed {
+                    let why = format!(
+                        "fewer than {needed} of the replicas that it would go back to have all records: start them, \
+                         or move it to others"
+                    );
+                    return Err((ErrorCode::InvalidReplicaAssignment, why));
+                }
                 Move { replicas, ..Move::default() }
             }
             Some(target) => {

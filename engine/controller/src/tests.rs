@@ -419,3 +419,42 @@ fn who_stopped_in_order_and_lacks_a_directory_is_not_eligible() {
     all.start_with_another_directory(2, all.epoch(2));
     assert_eq!(all.now(), (1, vec![1], vec![]));
 }
+
+#[test]
+fn who_is_in_sync_in_no_known_directory_does_not_keep_an_eligible_one_from_leading() {
+    let mut all = Cluster::new(3);
+    all.silence(&[1, 2]);
+    all.start_with_another_directory(1, -1);
+    assert_eq!(all.propose(&[3, 1]), Ok(()));
+    all.silence(&[3]);
+    all.start(3, 2, all.epoch(3));
+    assert_eq!(all.now().0, 3);
+}
+
+#[test]
+fn a_move_is_not_taken_back_to_one_whole_copy() {
+    let mut all = Cluster::new(5);
+    assert_eq!(all.reassign(Some(&[4, 5])), ErrorCode::None);
+    assert_eq!(all.propose(&[1, 4]), Ok(()));
+    assert_eq!(all.reassign(None), ErrorCode::InvalidReplicaAssignment);
+    assert_eq!(all.propose(&[1, 2, 4]), Ok(()));
+    assert_eq!(all.reassign(None), ErrorCode::None);
+}
+
+#[test]
+fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
+    let mut all = Cluster::new(3);
+    [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+    all.start(2, 2, -1);
+    all.start_with_another_directory(1, -1);
+    assert_eq!(all.now(), (-1, vec![], vec![]));
+    let (name, value) = ("unclean.leader.election.enable".to_owned(), Some("true".to_owned()));
+    let configs = vec![IncrementalConfig { name, config_operation: 0, value }];
+    let resource_name = "t".to_owned();
+    let resources = vec![IncrementalConfigsResource { resource_type: 2, resource_name, configs }];
+    all.0.incremental_alter_configs(&IncrementalAlterConfigsRequest {
+        resources,
+        ..Default::default()
+    });
+    assert_eq!(all.now().0, 2);
+}

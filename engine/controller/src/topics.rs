@@ -316,7 +316,7 @@ impl Controller {
         };
         let has_eligible = |one: &PartitionRecord| one.eligible_leader_replicas.is_some();
         self.change_partitions(|me, one| {
-            (is_one(me, one) && has_eligible(one)).then(Change::default)
+            (is_one(me, one) && (has_eligible(one) || one.leader < 0)).then(Change::default)
         });
     }
 }
