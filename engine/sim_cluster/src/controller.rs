@@ -122,14 +122,14 @@ impl Controller {
                 ..Default::default()
             }));
         }
-        records.push(MetadataRecord::ConfigRecord(ConfigRecord {
-            resource_type: 2,
-            resource_name: name.to_owned(),
-            name: "min.insync.replicas".to_owned(),
-            value: Some(in_sync_min.to_string()),
-        }));
+        records.push(setting(name, "min.insync.replicas", &in_sync_min.to_string()));
         self.write(records);
         true
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set(&mut self, topic: &str, name: &str, value: &str) {
+        self.write(vec![setting(topic, name, value)]);
     }
 
     /// Changes every partition for which `change` says who is to be in sync, and who is to lead if it is not who leads now.
@@ -501,4 +501,13 @@ fn changed(
         leader: if partition.leader == leader { AS_BEFORE } else { leader.0 },
         ..Default::default()
     }))
+}
+
+fn setting(topic: &str, name: &str, value: &str) -> MetadataRecord {
+    MetadataRecord::ConfigRecord(ConfigRecord {
+        resource_type: 2,
+        resource_name: topic.to_owned(),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    })
 }

@@ -461,7 +461,7 @@ impl HostedPartition {
 
     /// When there is something to do though nothing happens.
     fn due(&self) -> Nanos {
-        let unsynced = self.log.unsynced_records() > 0;
+        let unsynced = self.log.unsynced_records() > 0 && !self.log.is_offline();
         let asked_at = if unsynced { self.sync_at() } else { None };
         // While the disk refuses a sync, none is due before the next try, whatever `flush.ms` says.
         let sync_at = self.log.sync_retry_at().or(asked_at);

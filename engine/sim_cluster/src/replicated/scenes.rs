@@ -15,7 +15,10 @@ const WIDE: &str = TOPICS[0].0;
 
 /// Three brokers to which nothing happens by chance.
 fn calm() -> Run {
-    let mut run = Run::new(0, false);
+    calmed(Run::new(0, false))
+}
+
+fn calmed(mut run: Run) -> Run {
     run.shared.phase.set(Phase::Ending);
     run.set_up();
     run.until_whole_for(Duration::from_millis(200));
@@ -23,6 +26,11 @@ fn calm() -> Run {
 }
 
 impl Run {
+    fn model(&self) -> std::cell::RefMut<'_, Controller> {
+        let Controllers::Model(node) = &self.controllers else { panic!("they are their own") };
+        node.controller.borrow_mut()
+    }
+
     /// Runs a client to its end; `meanwhile` is done once it has begun.
     fn visit_while<T: 'static>(
         &mut self,
@@ -143,4 +151,23 @@ fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
         committed.value
     });
     assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(0, committed)]);
+}
+
+#[test]
+fn a_sync_that_is_due_on_a_failed_disk_does_not_hold_up_its_shard() {
+    const EIO: i32 = 5;
+    let (ended, ends) = std::sync::mpsc::channel();
+    // A shard that never yields stops the world's clock, too.
+    runtime::thread::spawn("world", None, move || {
+        let mut run = calmed(Run { wear: Wear::Refusals, ..Run::new(0, false) });
+        run.model().set(WIDE, "flush.ms", "5");
+        run.world.run_for(Duration::from_millis(50));
+        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());
+        run.members[0].disk.set_failing(Some(EIO));
+        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await);
+        run.world.run_for(Duration::from_millis(100));
+        ended.send(()).unwrap();
+    })
+    .unwrap();
+    ends.recv_timeout(Duration::from_secs(30)).unwrap();
 }
