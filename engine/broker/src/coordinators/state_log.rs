@@ -270,8 +270,13 @@ impl<M: Machine> Follower for StateLog<M> {
     fn on_lost(self: Rc<Self>, shard: &Rc<Shard>) {
         let shard = Rc::clone(shard);
         runtime::spawn(async move {
-            // A log that cannot be read now is tried again when it is asked for.
-            let _ = self.until_loaded(&shard).await;
+            // Also if nobody asks: transactions that are over hold up readers until it is read.
+            while self.until_loaded(&shard).await.is_err()
+                && !self.is_over()
+                && !self.hosted.log.is_offline()
+            {
+                timer::sleep(RETRY).await;
+            }
         });
     }
 }
@@ -376,6 +381,10 @@ impl<M: Machine> StateLog<M> {
     ) -> Result<(), ErrorCode> {
         // A state that cannot be read now will find the marker in the log.
         let loaded = self.until_loaded(shard).await.is_ok();
+        if self.is_over() {
+            // Another state may follow from the log by now, and would not hear of it.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let (end, failures) =
             (self.hosted.append_marker(shard, &marker, writer)?, self.hosted.failures());
         if loaded {
@@ -407,13 +416,13 @@ impl<M: Machine> StateLog<M> {
 
     /// Whether the state is what the log says.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.state.get() == Loading::Loaded
+        self.state.get() == Loading::Loaded && !self.is_over()
     }
 
     /// Waits until the state is what the log says.
     pub(crate) async fn until_loaded(self: &Rc<Self>, shard: &Rc<Shard>) -> Result<(), ErrorCode> {
         loop {
-            if self.hosted.term() != self.term {
+            if self.is_over() {
                 self.state.set(Loading::Unloaded { retry_at: Nanos(u64::MAX) });
                 M::on_unloaded(self);
                 self.changed.notify();

@@ -58,7 +58,10 @@ impl HostedPartition {
         placed: &PartitionImage,
         image: &MetadataImage,
     ) -> Change {
-        let leads = placed.leader == me && !self.is_in_doubt();
+        // Somebody else may have led in between: this leadership ends before the next begins.
+        let next = self.leader.borrow().epoch().0.saturating_add(1);
+        let has_missed = self.role.get() == Role::Leads && placed.leader_epoch.0 > next;
+        let leads = placed.leader == me && !self.is_in_doubt() && !has_missed;
         if !leads {
             let led = self.role.get() == Role::Leads;
             if led {

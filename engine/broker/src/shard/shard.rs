@@ -496,6 +496,7 @@ impl Shard {
                 self.shared.on_gone(hosted.id);
                 let state = self.followers.borrow_mut().remove(&hosted.id);
                 state.into_iter().for_each(|state| state.on_lost(self));
+                self.take_role(hosted);
             }
         }
     }
@@ -616,11 +617,15 @@ impl Shard {
     }
 
     /// Ends and removes a partition that nobody finds here any more.
-    async fn remove_gone(&self, hosted: &Rc<HostedPartition>) -> Result<(), StorageError> {
-        self.followers.borrow_mut().remove(&hosted.id);
+    async fn remove_gone(
+        self: &Rc<Self>,
+        hosted: &Rc<HostedPartition>,
+    ) -> Result<(), StorageError> {
+        let state = self.followers.borrow_mut().remove(&hosted.id);
         self.membership.committed.borrow_mut().remove(&hosted.id);
         self.shared.on_gone(hosted.id);
-        let _ = hosted.close(self, false).await;
+        let _ = hosted.close(&**self, false).await;
+        state.into_iter().for_each(|state| state.on_lost(self));
         self.logs.remove(&hosted.log).await
     }
 

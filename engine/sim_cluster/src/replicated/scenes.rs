@@ -1,13 +1,11 @@
 //! What seeds meet too seldom, played step by step on whole brokers.
 
 use super::*;
-use crate::leaders::{TRANSACTION_KEY, in_transaction};
+use crate::leaders::{GROUP_KEY, TRANSACTION_KEY, in_transaction};
 use crate::peer::one_record;
 use model::{ErrorCode, Producer, TopicRef};
 use wire::header::read_response_header;
-use wire::messages::{
-    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
-};
+use wire::messages::*;
 use wire::{ApiKey, produce};
 
 /// The partition of this number is led by the broker of the next, at first.
@@ -124,6 +122,27 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
     assert!(errors.iter().copied().all(ErrorCode::is_retriable), "{errors:?}");
 }
 
+/// A marker for the first partition, as a coordinator on another broker sends it.
+async fn commit_by_hand(
+    leaders: &mut Leaders,
+    producer: Producer,
+    coordinator_epoch: i32,
+    transaction_version: i8,
+) -> ErrorCode {
+    let marker = WritableTxnMarker {
+        producer_id: producer.id.0,
+        producer_epoch: producer.epoch,
+        transaction_result: true,
+        topics: vec![WritableTxnMarkerTopic { name: WIDE.to_owned(), partition_indexes: vec![0] }],
+        coordinator_epoch,
+        transaction_version,
+    };
+    let request = WriteTxnMarkersRequest { markers: vec![marker] };
+    let leader = leaders.of(WIDE, 0).await.unwrap();
+    let told: WriteTxnMarkersResponse = leader.ask(&request, 2).await.unwrap();
+    ErrorCode::from_code(told.markers[0].topics[0].partitions[0].error_code)
+}
+
 #[test]
 fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
     let mut run = calm();
@@ -131,20 +150,8 @@ fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
         let first = producer_of(&mut leaders, "t").await;
         let (committed, _) = leaders.send_in("t", first, 0, (WIDE, 0), 0).await;
         let next = leaders.end("t", first, true, 0).await.unwrap();
-        let topic = WritableTxnMarkerTopic { name: WIDE.to_owned(), partition_indexes: vec![0] };
-        let late = WritableTxnMarker {
-            producer_id: next.id.0,
-            producer_epoch: next.epoch,
-            transaction_result: true,
-            topics: vec![topic],
-            coordinator_epoch: 0,
-            transaction_version: 2,
-        };
-        let late = WriteTxnMarkersRequest { markers: vec![late] };
         for (sequence, expected) in [(0, ErrorCode::None), (1, ErrorCode::InvalidProducerEpoch)] {
-            let leader = leaders.of(WIDE, 0).await.unwrap();
-            let told: WriteTxnMarkersResponse = leader.ask(&late, 2).await.unwrap();
-            assert_eq!(told.markers[0].topics[0].partitions[0].error_code, expected.code());
+            assert_eq!(commit_by_hand(&mut leaders, next, 0, 2).await, expected);
             assert!(leaders.send_in("t", next, sequence, (WIDE, 0), 0).await.1);
         }
         leaders.end("t", next, false, 0).await.unwrap();
@@ -170,4 +177,44 @@ fn a_sync_that_is_due_on_a_failed_disk_does_not_hold_up_its_shard() {
     })
     .unwrap();
     ends.recv_timeout(Duration::from_secs(30)).unwrap();
+}
+
+#[test]
+fn a_coordinator_that_has_missed_the_leadership_of_another_begins_anew() {
+    let mut run = calm();
+    let producer = run.visit(async |mut leaders| producer_of(&mut leaders, "t").await);
+    // There and back, whether two take turns or three.
+    (0..6).for_each(|_| run.elect_others());
+    run.until_whole_for(Duration::from_millis(100));
+    let committed = run.visit(async move |mut leaders| {
+        assert_eq!(commit_by_hand(&mut leaders, producer, 1, 0).await, ErrorCode::None);
+        let (committed, _) = leaders.send_in("t", producer, 0, (WIDE, 0), 0).await;
+        leaders.end("t", producer, true, 0).await.unwrap();
+        committed.value
+    });
+    assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(1, committed)]);
+}
+
+#[test]
+fn who_waits_to_join_is_told_when_its_group_moves_away() {
+    let mut run = calm();
+    assert!(run.model().create_on(&[1], "__consumer_offsets", 1, 1, 1));
+    run.until_whole_for(Duration::from_millis(100));
+    let joins = async |mut leaders: Leaders| {
+        let request = JoinGroupRequest {
+            group_id: "g".to_owned(),
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 10_000,
+            protocol_type: "consumer".to_owned(),
+            protocols: vec![JoinGroupProtocol { name: "range".to_owned(), ..Default::default() }],
+            ..Default::default()
+        };
+        let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
+        coordinator.ask::<_, JoinGroupResponse>(&request, 3).await.expect("an answer").error_code
+    };
+    let told = run.visit_while(joins, |run| {
+        run.world.run_for(Duration::from_millis(20));
+        run.model().begin_move("__consumer_offsets", 0, &[BrokerId(2)]);
+    });
+    assert!(ErrorCode::from_code(told).is_retriable(), "{told}");
 }
