@@ -445,7 +445,11 @@ impl Copier {
             let asked = id.and_then(|id| self.session.asked.get(&id)).cloned();
             let Some(Asked { one, at }) = asked.as_deref() else { continue };
             self.session.touched.insert(one.id);
-            let is_agreed = is_replica || self.agreed.contains_key(&one.id);
+            let is_agreed = match is_replica {
+                // Another leader may count on what this one would have it cut off.
+                true => self.is_still_led(one),
+                false => self.agreed.contains_key(&one.id),
+            };
             let is_copy = one.hosted.role() != Role::Leads && !one.hosted.is_closing();
             if one.hosted.log.log_end() != at.end || !is_agreed || !is_copy {
                 // A disk that was full has taken the end back: it is asked for again.
@@ -466,6 +470,13 @@ impl Copier {
             slice.rest().await;
         }
         Ok(())
+    }
+
+    fn is_still_led(&self, one: &Wanted) -> bool {
+        let source = self.view.source.borrow();
+        let topic = source.topics.get(&one.id.topic_id);
+        let led = topic.and_then(|topic| topic.partitions.get(&one.id.partition.0));
+        led.is_some_and(|led| led.leader == self.broker && led.leader_epoch == one.leader_epoch)
     }
 
     /// Notes whether it is still behind what is committed, and what it cost to get here.
