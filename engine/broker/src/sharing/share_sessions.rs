@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// The epoch of a request that opens a session.
-const OPENS: i32 = 0;
+pub(crate) const OPENS: i32 = 0;
 /// The epoch of one that ends it.
 pub(crate) const ENDS: i32 = -1;
 

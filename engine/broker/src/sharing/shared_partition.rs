@@ -19,7 +19,7 @@ pub(crate) enum Loading {
 }
 
 /// A change of the state, to wait until it is kept.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Changed {
     number: u64,
     failures: u64,
@@ -98,10 +98,14 @@ impl SharedPartition {
         self.changed.notify();
     }
 
+    pub(crate) fn is_forgotten_since(&self, change: Changed) -> bool {
+        self.failures.get() != change.failures
+    }
+
     /// Waits until a change is kept.
     pub(crate) async fn until_kept(&self, change: Changed) -> Result<(), ErrorCode> {
         let over = || {
-            if self.failures.get() != change.failures {
+            if self.is_forgotten_since(change) {
                 return Some(Err(ErrorCode::CoordinatorNotAvailable));
             }
             (self.kept.get() >= change.number).then_some(Ok(()))

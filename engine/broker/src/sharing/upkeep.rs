@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Records that are written to a dead letter queue before their state is kept again.
 const DEAD_AT_A_TIME: i64 = 500;
+/// A later lock may be shorter, for the group's setting may change.
+const LOOKS_EVERY_MS: u64 = 1000;
 
 /// What holds for a group now.
 pub(crate) fn rules_of(shard: &Shard, group: &str) -> ShareRules {
@@ -149,7 +151,7 @@ pub(super) fn look_after(
             let Some(at) = shared.window.borrow().next_deadline() else { break };
             let now = now_ms();
             if at > now {
-                timer::sleep(Duration::from_millis(at - now)).await;
+                timer::sleep(Duration::from_millis((at - now).min(LOOKS_EVERY_MS))).await;
                 continue;
             }
             let rules = rules_of(&owner, &shared.group);

@@ -39,6 +39,8 @@ pub(crate) struct Ask {
     pub(crate) partitions: Vec<(TopicPartition, Vec<AcknowledgedRecords>)>,
     /// How much it takes.
     pub(crate) take: Option<Take>,
+    /// Its session has just begun.
+    pub(crate) opens: bool,
     /// It gives back what it has.
     pub(crate) ends: bool,
 }
@@ -111,6 +113,9 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         if ask.take.is_none() && acknowledged.is_empty() && !is_known() {
             continue;
         }
+        if ask.opens && owner.image().has_peers() {
+            Box::pin(forget_if_reset(&owner, id, &ask.group)).await;
+        }
         let work = match Work::open(&owner, id, &ask.group, rules).await {
             Ok(work) => work,
             Err(error) => {
@@ -144,6 +149,25 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         }
     }
     all
+}
+
+/// Where a group begins is set while it has no members, at its coordinator: a leader on another broker is not told.
+async fn forget_if_reset(owner: &Rc<Shard>, id: TopicPartition, group: &str) {
+    let Some(known) = owner.shared.find(id, group) else { return };
+    let (before, is_kept) = (known.last_change(), known.to_keep().is_none());
+    if known.loading.get() != Loading::Loaded {
+        return;
+    }
+    let Ok(state) = share_coordinator::summary(owner, &key_of(group, id)).await else { return };
+    // One that was deleted counts its epochs anew.
+    let is_calm = is_kept && known.last_change() == before;
+    let is_same = state.is_some_and(|state| {
+        state.state_epoch == known.state_epoch.get()
+            && (!is_calm || state.start_offset == known.window.borrow().start().0)
+    });
+    if !is_same && !known.is_forgotten_since(before) {
+        owner.shared.remove(id, group);
+    }
 }
 
 /// Whether a coordinator is on its way to another broker, or only just there.
@@ -183,6 +207,8 @@ impl<'a> Work<'a> {
                     shared.loading.set(Loading::Runs);
                     let read = read_state(owner, &hosted, &shared).await;
                     match read {
+                        // It was removed meanwhile, and may be led elsewhere.
+                        _ if shared.loading.get() != Loading::Runs => {}
                         Ok((window, state_epoch)) => {
                             *shared.window.borrow_mut() = window;
                             shared.state_epoch.set(state_epoch);
@@ -235,7 +261,7 @@ impl<'a> Work<'a> {
         take: &Take,
     ) -> Result<(Vec<SharedBytes>, Vec<AcquiredRecords>), ErrorCode> {
         let Self { hosted, shared, rules, .. } = self;
-        let (limits, log) = (limits_of(rules), &hosted.log);
+        let (limits, log, began) = (limits_of(rules), &hosted.log, shared.last_change());
         loop {
             let below = hosted.visible_end(rules.read_committed);
             let log_start = hosted.leader.borrow().log_start();
@@ -265,6 +291,10 @@ impl<'a> Work<'a> {
                 let why = format!("read at offset {from} failed: {error}{}", remedy(&error));
                 hosted.complain(&why);
                 return Err(ErrorCode::KafkaStorageError);
+            }
+            if shared.is_forgotten_since(began) {
+                // A state that was read anew may end before these records, and would pass over what is between.
+                return Ok((Vec::new(), Vec::new()));
             }
             let found = {
                 let producers = hosted.producers.borrow();
@@ -372,6 +402,7 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
             member: member.id,
             partitions: partitions.into_iter().map(|id| (id, Vec::new())).collect(),
             take: None,
+            opens: false,
             ends: true,
         };
         let shard = Rc::clone(shard);

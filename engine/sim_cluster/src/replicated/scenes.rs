@@ -218,3 +218,48 @@ fn who_waits_to_join_is_told_when_its_group_moves_away() {
     });
     assert!(ErrorCode::from_code(told).is_retriable(), "{told}");
 }
+
+/// What a new member of a share group is given of a partition.
+async fn given_to(leaders: &mut Leaders, member: &str, topic_id: TopicId, index: i32) -> usize {
+    let partitions = vec![ShareFetchPartition { partition_index: index, ..Default::default() }];
+    let request = ShareFetchRequest {
+        group_id: Some("g".to_owned()),
+        member_id: Some(member.to_owned()),
+        max_bytes: 1000,
+        max_records: 10,
+        topics: vec![ShareFetchTopic { topic_id, partitions }],
+        ..Default::default()
+    };
+    let leader = leaders.of(WIDE, index).await.unwrap();
+    let told: ShareFetchResponse = leader.ask(&request, 2).await.unwrap();
+    let partitions = told.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|one| one.acquired_records.len()).sum()
+}
+
+#[test]
+fn every_leader_follows_a_share_group_that_is_reset() {
+    let mut run = calm();
+    for topic in ["__consumer_offsets", "__share_group_state"] {
+        assert!(run.model().create(topic, 1, 3, 2));
+    }
+    run.until_whole_for(Duration::from_millis(600));
+    run.visit(async |mut leaders| {
+        for index in 0..3 {
+            leaders.produce(WIDE, index, -1, &one_record(0)).await.unwrap();
+        }
+        let first =
+            |partition_index| AlterShareOffsetsPartition { partition_index, start_offset: 0 };
+        let partitions = (0..3).map(first).collect();
+        let topics = vec![AlterShareOffsetsTopic { topic_name: WIDE.to_owned(), partitions }];
+        let reset = AlterShareGroupOffsetsRequest { group_id: "g".to_owned(), topics };
+        for (member, beside) in [("a", "b"), ("c", "d")] {
+            let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
+            let told: AlterShareGroupOffsetsResponse = coordinator.ask(&reset, 0).await.unwrap();
+            let topic = told.responses[0].topic_id;
+            for index in 0..3 {
+                assert_eq!(given_to(&mut leaders, member, topic, index).await, 1, "{member}");
+                assert_eq!(given_to(&mut leaders, beside, topic, index).await, 0, "{beside}");
+            }
+        }
+    });
+}

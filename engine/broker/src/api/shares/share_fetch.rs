@@ -8,7 +8,7 @@ use crate::api::rooms::Shares;
 use crate::network::answer::{Outcome, read, respond};
 use crate::network::request::Request;
 use crate::shard::shard::Shard;
-use crate::sharing::share_sessions::{Change, ENDS, Member};
+use crate::sharing::share_sessions::{Change, ENDS, Member, OPENS};
 use crate::sharing::work::{Ask, Given, Take};
 use access::acl::Operation;
 use metadata::image::MetadataImage;
@@ -68,7 +68,7 @@ async fn fetch(
     let mut named = Named::read(&rights, shares.image(), &asked.topics, forgotten);
     let mut partitions = asked.topics.iter().flat_map(|topic| &topic.partitions);
     let says = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
-    if asked.share_session_epoch == 0 && says {
+    if asked.share_session_epoch == OPENS && says {
         let why = "who opens a session has no records that it could speak of";
         return Err((ErrorCode::InvalidRequest, why));
     }
@@ -77,7 +77,7 @@ async fn fetch(
     if epoch != ENDS {
         named.refuse_unreadable(&rights, &shares.image(), &mut partitions);
     }
-    let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
+    let (mut opens, ends, only_says) = (epoch == OPENS, epoch == ENDS, asked.is_renew_ack);
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
@@ -100,6 +100,7 @@ async fn fetch(
         };
         let said = std::mem::take(&mut named.said);
         let mut ask = ask_of(&member, &moved, said, ends);
+        ask.opens = std::mem::take(&mut opens);
         ask.take = (!ends && !only_says).then_some(take);
         let mut given = shares.ask(ask).await;
         drop(granted);
@@ -261,7 +262,7 @@ pub(super) fn ask_of(
         partitions.iter().map(|id| (*id, said.remove(id).unwrap_or_default())).collect();
     all.extend(said);
     let (group, member) = (member.group.clone(), member.id.clone());
-    Ask { group, member, partitions: all, take: None, ends }
+    Ask { group, member, partitions: all, take: None, opens: false, ends }
 }
 
 /// The response around the records, which stay where they are.
