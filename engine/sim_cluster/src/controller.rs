@@ -41,6 +41,8 @@ pub(crate) struct Controller {
     /// Where partitions are to move to.
     moves: BTreeMap<Key, Vec<BrokerId>>,
     next_producer_id: i64,
+    /// What the last registration has named.
+    pub(crate) previous_epoch: i64,
 }
 
 impl Controller {
@@ -227,6 +229,7 @@ impl Controller {
         asked: &BrokerRegistrationRequest,
         now_ms: u64,
     ) -> BrokerRegistrationResponse {
+        self.previous_epoch = asked.previous_broker_epoch;
         let id = BrokerId(asked.broker_id);
         if let Some((heard, incarnation)) = self.heard.get(&id)
             && *incarnation != asked.incarnation_id

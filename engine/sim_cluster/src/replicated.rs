@@ -541,7 +541,7 @@ impl Run {
             }
         }
         self.start(broker);
-        // Who leaves before the controllers have heard of it leaves this one as the last that had everything.
+        // Where one in sync is enough, who leaves before the controllers have heard of it leaves this one as the last with everything.
         self.world.run_for(Duration::from_millis(1_500));
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct Member {
     back_at: Cell<Nanos>,
     /// All that was decided before then holds here.
     pub(super) known_as_of: Cell<Nanos>,
+    /// Since its start there was a topic whose `acks=all` does not wait for the leader's sync.
+    pub(super) answers_unsynced: Cell<bool>,
     /// Why it cannot go on.
     pub(super) failure: RefCell<Option<String>>,
     pub(super) changed: Notify,

@@ -2,6 +2,7 @@
 
 use crate::cluster::controllers;
 use crate::cluster::member::Member;
+use crate::cluster::registration::see_durability;
 use crate::copying::committed;
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
@@ -223,6 +224,7 @@ impl Observer {
         if has_quotas(&image) && !has_quotas(&before) {
             warning!("the cluster has quotas: this broker holds no client to them");
         }
+        see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
         let done = place(&self.shard, &image).await;
         for to in 0..self.shard.mailbox.shards() {
             let image = Arc::clone(&image);

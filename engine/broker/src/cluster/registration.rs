@@ -6,7 +6,9 @@ use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
 use client::Connection;
 use metadata::features::FEATURES;
+use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicId};
+use partition::Durability;
 use runtime::clock::{self, Nanos};
 use runtime::{random, timer};
 use std::path::Path;
@@ -43,8 +45,9 @@ pub(super) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
     loop {
         match try_to_register(shard, incarnation, previous_epoch).await {
             Ok(Ok(epoch)) => {
-                // From here on only a clean stop says that everything is on the disks.
-                let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, "-").await;
+                // Only now: the controllers have heard of what was lost before. It holds after a crash, too, for a replica
+                // counts with what it has synced; `see_durability` takes it back.
+                let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await;
                 put.map_err(|error| error.to_string())?;
                 shard.node.broker_epoch.store(epoch, Ordering::Relaxed);
                 info!("registered as broker {} in epoch {epoch}", shard.node.id());
@@ -78,7 +81,12 @@ fn dirs(shard: &Shard) -> Vec<&Path> {
 
 /// The epoch of the last run, if everything that it ever said to have is on the disks: else controllers must not count on
 /// it.
-async fn previous_epoch(shard: &Shard) -> Result<i64, String> {
+async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, String> {
+    for to in 0..shard.mailbox.shards() {
+        if shard.call(to, async |shard| is_damaged(&shard)).await {
+            return Ok(-1);
+        }
+    }
     let mut epochs = Vec::new();
     for dir in dirs(shard) {
         let noted = notes::noted(&[dir], STOPPED_IN_EPOCH).await;
@@ -87,6 +95,36 @@ async fn previous_epoch(shard: &Shard) -> Result<i64, String> {
     }
     let is_same = epochs.iter().all(|epoch| *epoch == epochs[0]);
     Ok(epochs[0].filter(|_| is_same).unwrap_or(-1))
+}
+
+/// Whether the start has found something missing or rotten.
+fn is_damaged(shard: &Shard) -> bool {
+    shard.logs.refusals().iter().any(|refusal| !refusal.error.is_passing())
+        || shard.all_hosted().iter().any(|hosted| hosted.producers.in_doubt.get())
+}
+
+/// To be called before an image holds. Once the leader of some topic may answer `acks=all` before it has synced, only a stop
+/// in order says that everything is on the disks.
+///
+/// # Errors
+/// No disk takes that.
+pub(super) async fn see_durability(
+    shard: &Shard,
+    member: &Member,
+    image: &MetadataImage,
+) -> Result<(), String> {
+    let syncs = |level| matches!(level, Durability::Acks | Durability::Disk);
+    let all_sync = image.by_id.values().all(|topic| syncs(topic.flushing.durability));
+    if all_sync || member.answers_unsynced.replace(true) {
+        return Ok(());
+    }
+    // A start asks all of them, so one is enough.
+    let mut removed = Err("no data directory is left".to_owned());
+    for dir in dirs(shard) {
+        let here = notes::remove(dir, STOPPED_IN_EPOCH).await;
+        removed = removed.or(here.map_err(|error| error.to_string()));
+    }
+    removed
 }
 
 /// Notes that everything is on the disks, once it is.

@@ -263,3 +263,43 @@ fn every_leader_follows_a_share_group_that_is_reset() {
         }
     });
 }
+
+#[test]
+fn two_go_on_after_a_power_cut_of_all() {
+    let mut run = calmed(Run::new(0, true));
+    run.visit(async |mut leaders| {
+        for index in 0..3 {
+            leaders.produce(WIDE, index, -1, &one_record(7)).await.unwrap();
+        }
+    });
+    // Whichever of the other two is heard of first: only they have everything.
+    run.world.cut_power(run.members[2].machine);
+    run.world.run_for(Duration::from_secs(2));
+    (0..2).for_each(|number| run.world.cut_power(run.members[number].machine));
+    run.start(2);
+    run.start(3);
+    let read = run.read(&TOPICS[..1], Records::new());
+    assert!(read.values().all(|records| records[..] == [(0, 7)]), "{read:?}");
+}
+
+#[test]
+fn who_may_lack_something_after_a_crash_says_so() {
+    let mut run = calm();
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    let has_all_after = |run: &mut Run, change: &dyn Fn(&Disk)| {
+        run.until_whole_for(Duration::from_millis(600));
+        let epoch = |run: &Run| run.model().cluster.brokers[&BrokerId(1)].epoch;
+        let before = epoch(run);
+        run.world.cut_power(run.members[0].machine);
+        change(&run.members[0].disk);
+        run.start(1);
+        run.wait("a registration", |run| epoch(run) != before);
+        run.model().previous_epoch == before
+    };
+    assert!(has_all_after(&mut run, &|_| ()));
+    let lost = format!("/data/partitions/{}-0", TopicId::from_random([1; 16]));
+    assert!(!has_all_after(&mut run, &|disk| disk.lose(Path::new(&lost))));
+    assert!(has_all_after(&mut run, &|_| ()));
+    run.model().set(WIDE, "weir.durability", "os");
+    assert!(!has_all_after(&mut run, &|_| ()));
+}

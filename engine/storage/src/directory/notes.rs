@@ -9,7 +9,7 @@ use std::path::Path;
 pub const COPY_OF: &str = "copy-of";
 /// The id of the cluster whose controllers decide what is in them.
 pub const MEMBER_OF: &str = "member-of";
-/// The epoch in which the broker was registered when it last stopped with all that it had on the disk.
+/// The epoch in which the broker was last registered, if all that others counted on is on the disk however it has stopped.
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
 
 /// What a note says. One directory that has it is enough: others may be new.
@@ -50,4 +50,19 @@ pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageEr
         written.map_err(|error| StorageError::of(&path, "replace", &error))?;
     }
     Ok(())
+}
+
+/// Takes a note away, durably. That needs no space.
+///
+/// # Errors
+/// The disk's.
+pub async fn remove(dir: &Path, note: &str) -> Result<(), StorageError> {
+    assert!(!note.is_empty(), "a note has a name");
+    let path = dir.join(note);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => {
+            Err(StorageError::of(&path, "remove", &error))
+        }
+        _ => fs::sync_dir(dir).await.map_err(|error| StorageError::of(dir, "sync", &error)),
+    }
 }

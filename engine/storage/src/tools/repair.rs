@@ -5,6 +5,7 @@
 use crate::StorageError;
 use crate::directory::data_dir::DataDir;
 use crate::directory::log_dir::LogDir;
+use crate::directory::notes::{self, STOPPED_IN_EPOCH};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournals, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay, replay_known};
@@ -220,6 +221,8 @@ pub async fn mend(
     given_up: &BTreeMap<TopicPartition, GivenUp>,
     found: &Replay,
 ) -> Result<Vec<PathBuf>, StorageError> {
+    // A cluster must not count on what is given up here.
+    notes::remove(data_dir, STOPPED_IN_EPOCH).await?;
     let cache = TailCache::new(0);
     let start = found.start_of(0);
     let journal = Journal::new(data_dir, 0, JOURNAL_FILE_BYTES, true, start);
