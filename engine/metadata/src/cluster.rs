@@ -112,8 +112,8 @@ impl Cluster {
             | R::NoOpRecord(_)
             | R::ProducerIdsRecord(_)
             | R::RegisterControllerRecord(_)
-            | R::UnregisterControllerRecord(_)
-            | R::ClearElrRecord(_) => {}
+            | R::UnregisterControllerRecord(_) => {}
+            R::ClearElrRecord(record) => self.clear_eligible(&record.topic_name),
             R::BeginTransactionRecord(_)
             | R::EndTransactionRecord(_)
             | R::AbortTransactionRecord(_) => {
@@ -121,6 +121,13 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Of all topics if none is named.
+    fn clear_eligible(&mut self, name: &str) {
+        for topic in self.topics.values_mut().filter(|one| name.is_empty() || *one.name == *name) {
+            topic.partitions.values_mut().for_each(|one| one.eligible = Arc::default());
+        }
     }
 
     fn register(&mut self, record: RegisterBrokerRecord) {
@@ -210,6 +217,7 @@ fn partition_of(record: &PartitionRecord) -> PartitionImage {
         is_recovering: record.leader_recovery_state > 0,
         replicas: ids(&record.replicas),
         in_sync: ids(&record.isr),
+        eligible: record.eligible_leader_replicas.as_deref().map(ids).unwrap_or_default(),
         directories: record.directories.as_slice().into(),
     }
 }
@@ -229,6 +237,9 @@ fn change_partition(partition: &mut PartitionImage, record: &PartitionChangeReco
     }
     if let Some(in_sync) = &record.isr {
         partition.in_sync = ids(in_sync);
+    }
+    if let Some(eligible) = &record.eligible_leader_replicas {
+        partition.eligible = ids(eligible);
     }
     if let Some(directories) = &record.directories {
         partition.directories = directories.as_slice().into();

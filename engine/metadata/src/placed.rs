@@ -19,6 +19,8 @@ pub struct PartitionImage {
     pub replicas: Arc<[BrokerId]>,
     /// Of the replicas: those that have all that is committed.
     pub in_sync: Arc<[BrokerId]>,
+    /// Not in sync, and may be elected all the same (KIP-966).
+    pub eligible: Arc<[BrokerId]>,
     /// The data directory of each replica, in their order, as far as brokers have told (KIP-858).
     pub directories: Arc<[TopicId]>,
 }

@@ -47,7 +47,9 @@ pub(super) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
             Ok(Ok(epoch)) => {
                 // Only now: the controllers have heard of what was lost before. It holds after a crash, too, for a replica
                 // counts with what it has synced; `see_durability` takes it back.
-                let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await;
+                // Without a journal a start cannot tell rot from an end that was torn.
+                let noted = if shard.node.config.journal_bytes > 0 { epoch } else { -1 };
+                let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &noted.to_string()).await;
                 put.map_err(|error| error.to_string())?;
                 shard.node.broker_epoch.store(epoch, Ordering::Relaxed);
                 info!("registered as broker {} in epoch {epoch}", shard.node.id());

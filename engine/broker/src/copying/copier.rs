@@ -20,7 +20,7 @@ use runtime::Slice;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use wire::ApiKey;
@@ -117,7 +117,7 @@ pub(crate) struct Copier {
     /// Until when a partition is let be.
     rests: BTreeMap<TopicPartition, Nanos>,
     /// Partitions that lack committed records, as of their last answer.
-    behind: BTreeSet<TopicPartition>,
+    behind: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
     /// Partitions of which the source keeps nothing at the copy's end, and where it begins.
     begins: BTreeMap<TopicPartition, Offset>,
     /// Synced while the next answer comes.
@@ -162,7 +162,7 @@ impl Copier {
                         given_up_at: Nanos(0),
                         agreed: BTreeMap::new(),
                         rests: BTreeMap::new(),
-                        behind: BTreeSet::new(),
+                        behind: BTreeMap::new(),
                         begins: BTreeMap::new(),
                         taken: Vec::new(),
                         last: None,
@@ -202,7 +202,7 @@ impl Copier {
         let is_replica = self.manner == Manner::Replica;
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
-        self.session.touched.extend(self.rests.keys().chain(&self.behind));
+        self.session.touched.extend(self.rests.keys().chain(self.behind.keys()));
         self.rests.retain(|_, until| *until > now);
         let mut wanted = Vec::new();
         if self.session.goes_on(&self.shard, &source) {
@@ -213,8 +213,12 @@ impl Copier {
                 }
             }
         } else {
-            wanted = self.wanted(now);
             // It may have made up with another leader meanwhile.
+            self.behind.retain(|id, epoch| {
+                let now = Wanted::of(&self.shard, &source, self.broker, *id);
+                now.is_some_and(|now| now.leader_epoch == *epoch)
+            });
+            wanted = self.wanted(now);
             wanted.iter().for_each(|one| _ = self.behind.remove(&one.id));
         }
         // A leader tells its replicas with each fetch where they part from it.
@@ -229,7 +233,7 @@ impl Copier {
                 self.session.forget(one.id, &mut changes);
                 continue;
             }
-            if is_replica && !self.behind.contains(&one.id) {
+            if is_replica && !self.behind.contains_key(&one.id) {
                 // It was copied from the leader before, or appended while this one led.
                 self.taken.extend(Taken::unsynced(&one));
             }
@@ -415,7 +419,7 @@ impl Copier {
     /// lacks committed records is not counted on, and asks while it syncs.
     fn is_awaited(&self) -> bool {
         self.manner == Manner::Replica
-            && self.taken.iter().any(|one| !self.behind.contains(&one.id))
+            && self.taken.iter().any(|one| !self.behind.contains_key(&one.id))
     }
 
     fn has_sessions(&self, version: i16) -> bool {
@@ -485,7 +489,7 @@ impl Copier {
             return;
         }
         if one.hosted.log.log_end().0 < part.high_watermark {
-            self.behind.insert(one.id);
+            self.behind.insert(one.id, one.leader_epoch);
         } else {
             self.behind.remove(&one.id);
         }
@@ -498,7 +502,7 @@ impl Copier {
     /// Whether a replica may have to wait, so that a large move leaves room for clients: nobody waits for it.
     fn is_making_up(&self, id: TopicPartition) -> bool {
         let (image, me) = (self.shard.image(), self.shard.node.id());
-        self.behind.contains(&id) && throttle::is_listed(&image, id, me, At::Follower)
+        self.behind.contains_key(&id) && throttle::is_listed(&image, id, me, At::Follower)
     }
 
     /// Asks the leader for what follows; its answer as it came.

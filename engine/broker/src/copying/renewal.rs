@@ -54,6 +54,13 @@ fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> 
     let placed = image.by_id.get(&id.topic_id)?.placed(id.partition.0)?;
     let is_there = image.brokers.get(&placed.leader).is_some_and(|leader| !leader.is_fenced);
     let me = shard.node.id();
+    if placed.eligible.contains(&me) {
+        warning!(
+            "partition {id} is damaged here, and this broker may be elected for it: it is copied anew once enough others \
+             are in sync, or after a restart of this one"
+        );
+        return None;
+    }
     (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
 }
 
