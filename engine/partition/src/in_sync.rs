@@ -282,6 +282,12 @@ impl InSyncReplicas {
         proposed.into_iter().any(|(other, _)| *other == id)
     }
 
+    /// Whether there are replicas beside the leader.
+    #[must_use]
+    pub fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
     /// Where the log ended when this leadership began: all that was committed before is below.
     #[must_use]
     pub fn began_at(&self) -> Offset {

@@ -14,7 +14,9 @@ use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, RecordBatch, Retention,
     TopicPartition,
 };
-use partition::{Admission, Advanced, Answer, Demand, InSyncReplicas, Leader, Level, Proof};
+use partition::{
+    Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Proof,
+};
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::timer;
@@ -281,7 +283,7 @@ impl HostedPartition {
             return Err(ErrorCode::KafkaStorageError);
         }
         let records = i64::from(batch.last_offset_delta()) + 1;
-        self.leader.borrow_mut().on_appended(records, level);
+        self.leader.borrow_mut().on_appended(records, self.committed_at(level));
         let snapshot = self.producers.on_appended(batch, base, base.plus(records));
         snapshot.into_iter().for_each(|end| self.want_durable(end));
         if self.unsynced_since.get().is_none() {
@@ -299,6 +301,14 @@ impl HostedPartition {
             self.log.changed().notify();
         }
         Ok(base)
+    }
+
+    /// Among replicas a leader counts with what it has synced, as its followers do, whenever its producer is answered: it
+    /// may be elected again after a power cut, and must have what consumers have seen.
+    fn committed_at(&self, level: Level) -> Level {
+        let has_others = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_others);
+        let syncs = self.flushing.get().durability == Durability::Acks;
+        if has_others && syncs { Level::Durable } else { level }
     }
 
     /// Appends the broker's own records; they are synced. Returns where the log ends then.

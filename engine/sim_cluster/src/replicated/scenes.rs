@@ -303,3 +303,16 @@ fn who_may_lack_something_after_a_crash_says_so() {
     run.model().set(WIDE, "weir.durability", "os");
     assert!(!has_all_after(&mut run, &|_| ()));
 }
+
+#[test]
+fn what_was_read_of_acks_1_survives_a_power_cut_of_its_leader() {
+    let mut run = calmed(Run::new(0, true));
+    run.visit(async |mut leaders| {
+        for value in 0..60 {
+            leaders.produce(WIDE, value % 3, 1, &one_record(value as u64)).await.unwrap();
+        }
+    });
+    run.world.run_for(Duration::from_millis(100));
+    let before = run.read_all();
+    run.read_after_a_power_cut(&before);
+}
