@@ -83,6 +83,12 @@ impl ShareSessions {
         Ok(partitions)
     }
 
+    /// Whether a member fetches from all of these already.
+    pub(crate) fn has_all(&self, member: &Member, partitions: &[TopicPartition]) -> bool {
+        let has = |session: &Session| partitions.iter().all(|id| session.partitions.contains(id));
+        self.sessions.borrow().get(member).is_some_and(has)
+    }
+
     /// A connection has ended: whose sessions did with it, and what they fetched from.
     pub(crate) fn on_closed(&self, peer: SocketAddr) -> Vec<(Member, Vec<TopicPartition>)> {
         let mut sessions = self.sessions.borrow_mut();

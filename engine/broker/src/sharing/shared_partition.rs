@@ -33,6 +33,8 @@ pub(crate) struct SharedPartition {
     pub(crate) loading: Cell<Loading>,
     /// Raised when somebody sets where the group begins.
     pub(crate) state_epoch: Cell<i32>,
+    /// Where the group is, as the share coordinator has it.
+    pub(crate) kept_start: Cell<i64>,
     /// Changes of the state so far, how many of them are kept, and how often that failed.
     changes: Cell<u64>,
     kept: Cell<u64>,
@@ -55,6 +57,7 @@ impl SharedPartition {
             window: RefCell::default(),
             loading: Cell::new(Loading::Unloaded { retry_at: Nanos::default() }),
             state_epoch: Cell::new(0),
+            kept_start: Cell::new(-1),
             changes: Cell::new(0),
             kept: Cell::new(0),
             failures: Cell::new(0),

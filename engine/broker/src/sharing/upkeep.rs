@@ -79,7 +79,10 @@ fn keep(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedParti
                 batches: kept.batches.iter().map(batch).collect(),
             };
             match share_coordinator::keep(&owner, &key, &update).await {
-                Ok(()) => shared.on_kept(changes),
+                Ok(()) => {
+                    shared.kept_start.set(update.start_offset);
+                    shared.on_kept(changes);
+                }
                 Err(error) => {
                     let (group, error) = (&shared.group, error.name());
                     hosted.complain(&format!(

@@ -29,6 +29,8 @@ use storage::Read;
 
 /// A state that could not be read is tried again after so long.
 const RETRY: Duration = Duration::from_secs(1);
+/// A fetch waits no longer for coordinators to say whether states that are known here still hold.
+const COMPARES_WITHIN: Duration = Duration::from_secs(1);
 
 /// What a member asks of some partitions.
 #[derive(Clone)]
@@ -39,8 +41,8 @@ pub(crate) struct Ask {
     pub(crate) partitions: Vec<(TopicPartition, Vec<AcknowledgedRecords>)>,
     /// How much it takes.
     pub(crate) take: Option<Take>,
-    /// Its session has just begun.
-    pub(crate) opens: bool,
+    /// Some of them are new to its session, and there are other brokers.
+    pub(crate) adds: bool,
     /// It gives back what it has.
     pub(crate) ends: bool,
 }
@@ -107,14 +109,15 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
     let member = MemberId::from(ask.member.as_str());
     let rules = rules_of(&owner, &ask.group);
     let (mut all, mut owed) = (Vec::new(), Vec::new());
+    let compares_until = ask.adds.then(|| clock::now() + COMPARES_WITHIN);
     for (id, acknowledged) in std::mem::take(&mut ask.partitions) {
         let is_known = || owner.shared.find(id, &ask.group).is_some();
         let mut given = Given::nothing(id, ErrorCode::None);
         if ask.take.is_none() && acknowledged.is_empty() && !is_known() {
             continue;
         }
-        if ask.opens && owner.image().has_peers() {
-            Box::pin(forget_if_reset(&owner, id, &ask.group)).await;
+        if compares_until.is_some_and(|at| clock::now() < at) {
+            timer::before(compares_until, Box::pin(forget_if_reset(&owner, id, &ask.group))).await;
         }
         let work = match Work::open(&owner, id, &ask.group, rules).await {
             Ok(work) => work,
@@ -163,7 +166,7 @@ async fn forget_if_reset(owner: &Rc<Shard>, id: TopicPartition, group: &str) {
     let is_calm = is_kept && known.last_change() == before;
     let is_same = state.is_some_and(|state| {
         state.state_epoch == known.state_epoch.get()
-            && (!is_calm || state.start_offset == known.window.borrow().start().0)
+            && (!is_calm || state.start_offset == known.kept_start.get())
     });
     if !is_same && !known.is_forgotten_since(before) {
         owner.shared.remove(id, group);
@@ -348,6 +351,7 @@ async fn read_state(
     let rules = rules_of(owner, &shared.group);
     if state.start_offset >= 0 {
         let window = SharePartition::restore(&kept_of(&state), &limits_of(&rules));
+        shared.kept_start.set(state.start_offset);
         return Ok((window, state.state_epoch));
     }
     let start = if begins_with_all { ShareStart::Earliest } else { rules.start };
@@ -360,6 +364,7 @@ async fn read_state(
         batches: Vec::new(),
     };
     share_coordinator::keep(owner, &key, &update).await?;
+    shared.kept_start.set(start.0);
     Ok((SharePartition::new(start), state.state_epoch))
 }
 
@@ -402,7 +407,7 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
             member: member.id,
             partitions: partitions.into_iter().map(|id| (id, Vec::new())).collect(),
             take: None,
-            opens: false,
+            adds: false,
             ends: true,
         };
         let shard = Rc::clone(shard);

@@ -89,11 +89,13 @@ async fn fetch(
         return Err((ErrorCode::InvalidRequest, why));
     }
     let epoch = asked.share_session_epoch;
+    let mut adds = shares.image().has_peers()
+        && (epoch == OPENS || !shard.share_sessions.has_all(&member, &named.added));
     let mut partitions = session(shares, request, &member, epoch, &named)?;
     if epoch != ENDS {
         named.refuse_unreadable(&rights, &shares.image(), &mut partitions);
     }
-    let (mut opens, ends, only_says) = (epoch == OPENS, epoch == ENDS, asked.is_renew_ack);
+    let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
@@ -116,7 +118,7 @@ async fn fetch(
         };
         let said = std::mem::take(&mut named.said);
         let mut ask = ask_of(&member, &moved, said, ends);
-        ask.opens = std::mem::take(&mut opens);
+        ask.adds = std::mem::take(&mut adds);
         ask.take = (!ends && !only_says).then_some(take);
         let mut given = shares.ask(ask).await;
         drop(granted);
@@ -278,7 +280,7 @@ pub(super) fn ask_of(
         partitions.iter().map(|id| (*id, said.remove(id).unwrap_or_default())).collect();
     all.extend(said);
     let (group, member) = (member.group.clone(), member.id.clone());
-    Ask { group, member, partitions: all, take: None, opens: false, ends }
+    Ask { group, member, partitions: all, take: None, adds: false, ends }
 }
 
 /// The response around the records, which stay where they are.
