@@ -458,3 +458,45 @@ fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
     });
     assert_eq!(all.now().0, 2);
 }
+
+#[test]
+fn what_is_set_on_brokers_can_be_read_again() {
+    let mut all = Cluster::new(3);
+    for (config_operation, word) in [(0, "delete"), (2, "compact")] {
+        let (name, value) = ("log.cleanup.policy".into(), Some(vec![word; 4000].join(",")));
+        let configs = vec![IncrementalConfig { name, config_operation, value }];
+        let resources =
+            vec![IncrementalConfigsResource { resource_type: 4, configs, ..Default::default() }];
+        all.0.incremental_alter_configs(&IncrementalAlterConfigsRequest {
+            resources,
+            validate_only: false,
+        });
+    }
+    for record in all.0.take_written() {
+        wire::metadata_records::MetadataRecord::decode(&record.encode_for_brokers()).unwrap();
+    }
+}
+
+#[test]
+fn filters_do_not_multiply_rules_without_end() {
+    let mut all = Cluster::new(3);
+    let rule = AclCreation {
+        resource_type: 2,
+        resource_name: "t".repeat(32_000),
+        principal: "User:a".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+        ..Default::default()
+    };
+    all.0.create_acls(&CreateAclsRequest { creations: vec![rule] });
+    let any = DeleteAclsFilter {
+        resource_type_filter: 1,
+        pattern_type_filter: 1,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    let told = all.0.delete_acls(&DeleteAclsRequest { filters: vec![any; 1100] }).filter_results;
+    assert_eq!((told[0].error_code, told[1099].error_code), (0, ErrorCode::PolicyViolation.code()));
+}

@@ -4,6 +4,7 @@ use crate::changes::Refusal;
 use crate::group_settings;
 use crate::in_force::{InForce, SettingValues};
 use crate::topic_settings::{self, Kind, TOPIC_SETTINGS, TopicSetting};
+use model::limits::SETTING_BYTES_MAX;
 use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
 use wire::messages::{AlterableConfig, IncrementalConfig};
@@ -73,6 +74,9 @@ pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting
 /// There is no such setting, or it has no such value.
 pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String, Refusal> {
     let read = match resource_type {
+        RESOURCE_BROKER if value.len() > SETTING_BYTES_MAX => {
+            Err(format!("{name}: a value of {} bytes; {SETTING_BYTES_MAX} at most", value.len()))
+        }
         RESOURCE_GROUP => group_settings::read(name, value),
         RESOURCE_BROKER => setting_of(resource_type, name).and_then(|setting| {
             setting.kind.read(value).map_err(|why| format!("{name}={value:?}: {why}"))

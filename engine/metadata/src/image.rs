@@ -328,8 +328,16 @@ impl MetadataImage {
             Some((name.clone(), topic_settings::nearest(of_topics.name, &set.value).0?))
         };
         on_broker.extend(dynamic.iter().filter_map(checked));
+        // Other controllers keep a value as it was written.
+        let mut groups = cluster.on_groups.clone();
+        for (group, set) in &mut groups {
+            set.retain(|name, value| {
+                let read = crate::group_settings::read(name, value).map(|read| *value = read);
+                read.map_err(|why| unknown.push(format!("group {group}: {why}"))).is_ok()
+            });
+        }
         let mut image = Self {
-            groups: cluster.on_groups.clone(),
+            groups,
             brokers: cluster.brokers.clone(),
             features: (cluster.features.clone(), offset),
             dynamic,
@@ -425,5 +433,15 @@ mod tests {
         assert_eq!((placed.leader, placed.leader_epoch), (BrokerId(7), LeaderEpoch(3)));
         assert_eq!((&*placed.replicas, &*placed.in_sync), (&[BrokerId(7)][..], &[BrokerId(7)][..]));
         assert!(grown.placed(5).is_none() && grown.placed(-1).is_none());
+    }
+
+    #[test]
+    fn what_other_controllers_set_on_groups_is_checked() {
+        let (mut cluster, none) = (Cluster::default(), SettingValues::new());
+        let set = [("share.record.lock.duration.ms".to_owned(), "20000 ".to_owned())];
+        cluster.on_groups.insert("g".into(), set.into());
+        let (image, _) =
+            MetadataImage::of_cluster(&cluster, 0, BrokerId(1), &none, &MetadataImage::default());
+        assert_eq!(crate::group_settings::share_rules(image.on_group("g"), &none).lock_ms, 20_000);
     }
 }

@@ -63,7 +63,9 @@ pub fn delete_acls(
     asked: &DeleteAclsRequest,
 ) -> (Vec<MetadataRecord>, DeleteAclsResponse) {
     let mut gone = BTreeSet::new();
-    let mut filter_results = Vec::new();
+    /// Of an answer: each filter may match every rule.
+    const MATCHED_BYTES_MAX: usize = 32 * 1024 * 1024;
+    let (mut filter_results, mut bytes) = (Vec::new(), 0);
     for wanted in &asked.filters {
         let filter = Filter {
             kind: wanted.resource_type_filter,
@@ -82,7 +84,21 @@ pub fn delete_acls(
             });
             continue;
         }
-        let found = known.acls.find(&filter);
+        let found = if bytes > MATCHED_BYTES_MAX { Vec::new() } else { known.acls.find(&filter) };
+        for (_, acl) in &found {
+            bytes += size_of::<DeleteAclsMatchingAcl>()
+                + acl.name.len()
+                + acl.principal.len()
+                + acl.host.len();
+        }
+        if bytes > MATCHED_BYTES_MAX {
+            filter_results.push(DeleteAclsFilterResult {
+                error_code: ErrorCode::PolicyViolation.code(),
+                error_message: Some("too many ACLs match: delete fewer at a time".to_owned()),
+                matching_acls: Vec::new(),
+            });
+            continue;
+        }
         gone.extend(found.iter().map(|(id, _)| *id));
         let matching = |(_, acl): (_, Acl)| DeleteAclsMatchingAcl {
             error_code: 0,
