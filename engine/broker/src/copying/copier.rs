@@ -645,7 +645,13 @@ impl Copier {
                 continue;
             }
             // No checksum covers the offset: one that no consumer may see yet is wrong.
-            let is_in_place = is_replica || batch.last_offset().0 < part.high_watermark;
+            let is_in_place = match is_replica {
+                // Gaps are in what is committed, of which a new leader may not know all.
+                true => {
+                    batch.base_offset().0 <= end.0.max(part.high_watermark).saturating_add(GAP_MAX)
+                }
+                false => batch.last_offset().0 < part.high_watermark,
+            };
             let is_whole = batch.last_offset_delta() >= 0 && batch.crc_matches() && is_in_place;
             if !is_whole {
                 hosted.complain(&format!("a batch at offset {} came damaged", batch.base_offset()));
