@@ -50,6 +50,9 @@ async fn change(
     if new == voters {
         return Ok(());
     }
+    if new.is_empty() {
+        return Err((ErrorCode::InvalidRequest, "the last controller keeps its vote".to_owned()));
+    }
     let ids: Vec<i32> = new.iter().map(|voter| voter.id).collect();
     node.info(&format!("the controllers that vote are {ids:?} from now on"));
     match node.say_voters(&new) {
