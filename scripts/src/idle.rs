@@ -6,7 +6,8 @@ use crate::three::Three;
 use std::thread::sleep;
 use std::time::Duration;
 
-const LOAD: &str = "--rate 200 --partitions 3 --replication-factor 3 --acks all --consumers 0 --warmup 2s --duration 10s";
+const LOAD: &str = "--rate 200 --partitions 3 --replication-factor 3 --acks all --consumers 0 --warmup 2s --duration 10s \
+                    --topic busy --keep-topic";
 const PARTITIONS: &str = "10000";
 /// Two roll calls of each follower fall into it.
 const WATCHED: Duration = Duration::from_secs(15);
