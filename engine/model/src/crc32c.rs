@@ -8,26 +8,29 @@ pub fn checksum(bytes: &[u8]) -> u32 {
     crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// A CRC-32C taken over several pieces, in order.
+/// A CRC-32C taken over several pieces, in order. Its state alone: every segment has one.
 #[derive(Clone)]
-pub struct Digest(crc_fast::Digest);
+pub struct Digest(u32);
 
 impl Default for Digest {
     fn default() -> Self {
-        Self(crc_fast::Digest::new(CrcAlgorithm::Crc32Iscsi))
+        Self(u32::MAX)
     }
 }
 
 impl Digest {
     /// Adds the next piece.
     pub fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
+        let mut digest =
+            crc_fast::Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, self.0.into());
+        digest.update(bytes);
+        self.0 = digest.get_state() as u32;
     }
 
     /// The checksum of all pieces so far.
     #[must_use]
     pub fn finish(&self) -> u32 {
-        self.0.finalize() as u32
+        !self.0
     }
 }
 

@@ -103,7 +103,8 @@ pub struct InSyncReplicas {
     /// What enough replicas had, and how many looks ago.
     mark: (Offset, u8),
     /// All replicas but the leader.
-    others: BTreeMap<BrokerId, Follower>,
+    /// Boxed, for a node of the tree has room for eleven.
+    others: BTreeMap<BrokerId, Box<Follower>>,
 }
 
 impl Follower {
@@ -161,7 +162,7 @@ impl InSyncReplicas {
             self.others.retain(|id, _| placement.replicas.contains(id));
             for id in placement.replicas.iter().filter(|id| **id != self.me) {
                 let new = Follower { epoch: -1, ..Follower::default() };
-                let follower = self.others.entry(*id).or_insert(new);
+                let follower = self.others.entry(*id).or_insert_with(|| Box::new(new));
                 if self.in_sync.contains(id) {
                     // It had all under the leader before, and has time to say so again.
                     follower.caught_up_ms.get_or_insert(now_ms);
@@ -230,7 +231,7 @@ impl InSyncReplicas {
             self.in_sync.contains(id) || self.is_proposed(**id) || is_near
         };
         assert!(needed <= self.others.len() + 1, "no more are needed than there are");
-        let ends = self.others.iter().filter(counts);
+        let ends = self.followers().filter(counts);
         ends.map(|(_, follower)| follower.end.unwrap_or(Offset::ZERO))
             .min()
             .unwrap_or(Offset(i64::MAX))
@@ -282,9 +283,14 @@ impl InSyncReplicas {
         proposed.into_iter().any(|(other, _)| *other == id)
     }
 
+    fn followers(&self) -> impl Iterator<Item = (&BrokerId, &Follower)> {
+        self.others.iter().map(|(id, follower)| (id, &**follower))
+    }
+
     /// Whether there are replicas beside the leader.
     #[must_use]
     pub fn has_others(&self) -> bool {
+        assert!(!self.others.contains_key(&self.me), "a leader does not follow itself");
         !self.others.is_empty()
     }
 
@@ -338,7 +344,7 @@ impl InSyncReplicas {
                 false => self.in_sync.contains(id) && !is_late(follower) && !is_spared(follower),
             };
             let epoch_of = |follower: &Follower| follower.registered.unwrap_or(-1);
-            let others = self.others.iter().filter(stays).map(|(id, f)| (*id, epoch_of(f)));
+            let others = self.followers().filter(stays).map(|(id, f)| (*id, epoch_of(f)));
             let in_sync: Vec<_> = std::iter::once(me).chain(others).collect();
             if in_sync.len() == self.in_sync.len() && self.in_sync.contains(&self.me) {
                 return None;

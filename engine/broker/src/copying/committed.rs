@@ -11,9 +11,17 @@ use storage::directory::high_watermarks::{self, HighWatermarks};
 pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
     let every = shard.node.config.member.as_ref().map(|member| member.note_committed_every);
     let every = every.expect("only members have others to wait for");
-    let mut fails = false;
+    let (mut fails, mut before) = (false, Vec::new());
     while !shard.stopping.get() {
         timer::sleep(every).await;
+        let mut now = Vec::new();
+        for to in 0..shard.mailbox.shards() {
+            now.push(shard.call(to, async |shard| progress(&shard)).await);
+        }
+        if now == before && !fails {
+            continue;
+        }
+        before = now;
         let noted = note(&shard).await;
         if let Err(why) = &noted
             && !fails
@@ -22,6 +30,12 @@ pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
         }
         fails = noted.is_err();
     }
+}
+
+/// Differs whenever there is something new to note: a HighWatermark only grows while its partition is served.
+fn progress(shard: &Shard) -> impl PartialEq + Send + use<> {
+    let each = shard.all_hosted().into_iter().map(|one| one.leader.borrow().high_watermark().0);
+    (each.fold(0, i64::wrapping_add), shard.hosted_changes.get(), shard.moves.done.get())
 }
 
 /// Notes it, on the first shard. What is less than was noted before is durable once this returns: other records may come
@@ -41,13 +55,14 @@ pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), String> {
     }
     for (number, known) in dirs.into_iter().enumerate() {
         let dir = &shard.node.dirs[number];
-        let before = shard.membership.noted.borrow().get(number).cloned().unwrap_or_default();
-        if known == before || dir.health.is_offline() {
+        let all = &shard.membership.noted;
+        let is_same = all.borrow().get(number).map_or(known.is_empty(), |before| *before == known);
+        if is_same || dir.health.is_offline() {
             continue;
         }
         let is_less =
             |(id, noted): (&TopicPartition, &Offset)| known.get(id).is_none_or(|now| now < noted);
-        let durably = before.iter().any(is_less);
+        let durably = all.borrow().get(number).is_some_and(|before| before.iter().any(is_less));
         let written = high_watermarks::write(&dir.path, &known, durably).await;
         written.map_err(|error| error.to_string())?;
         shard.membership.noted.borrow_mut()[number] = known;

@@ -108,7 +108,7 @@ impl Log {
                 Concern::Partition | Concern::Directory => {
                     state.offline = true;
                     if !matches!(error, StorageError::Offline) {
-                        self.failure.borrow_mut().get_or_insert_with(|| error.clone());
+                        self.failure.borrow_mut().get_or_insert_with(|| Box::new(error.clone()));
                     }
                     failed = (concern == Concern::Directory).then_some(error);
                 }
@@ -124,7 +124,7 @@ impl Log {
 
     /// What took this log offline, told once.
     pub fn take_failure(&self) -> Option<StorageError> {
-        self.failure.borrow_mut().take()
+        self.failure.borrow_mut().take().map(|error| *error)
     }
 
     async fn flush_group(&self, durable: bool) -> Result<(), StorageError> {

@@ -93,7 +93,7 @@ pub struct Log {
     /// So many read or replace one of those.
     pub(super) beside: Cell<usize>,
     /// What took it offline, until someone was told.
-    pub(super) failure: RefCell<Option<StorageError>>,
+    pub(super) failure: RefCell<Option<Box<StorageError>>>,
 }
 
 pub(super) struct LogState {
