@@ -406,6 +406,21 @@ impl Shares<'_> {
         state_log::step_at(self.0, &name, move |_, states, now| step(states, &key, now)).await
     }
 
+    /// The same, which leaves a state. That of a topic which is not known here yet would be taken for one of a topic that is
+    /// gone, and be forgotten.
+    pub(crate) async fn keep<T: Send + 'static>(
+        self,
+        key: SharePartitionKey,
+        step: impl FnOnce(&mut ShareStates, &SharePartitionKey, Now) -> T + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        state_log::step_at(self.0, &key.to_string(), move |here, states, now| {
+            let image = here.image();
+            let is_known = !image.has_peers() || image.by_id.contains_key(&key.topic);
+            is_known.then(|| step(states, &key, now)).ok_or(ErrorCode::CoordinatorLoadInProgress)
+        })
+        .await?
+    }
+
     /// What is known of a partition.
     pub(crate) async fn read(
         self,

@@ -462,9 +462,19 @@ impl Shard {
     /// Takes over what the cluster's controllers say, and is to each partition what they want.
     pub(crate) fn obey(self: &Rc<Self>, image: Arc<MetadataImage>) {
         self.set_settings(&image);
-        *self.image.borrow_mut() = image;
+        let before = self.image.replace(image);
         self.all_hosted().iter().for_each(|hosted| self.take_role(hosted));
+        self.tell_of_topics(&before);
         self.membership.changed.notify();
+    }
+
+    /// Tells coordinators if topics came, went or grew, though none of their partitions may be here.
+    fn tell_of_topics(self: &Rc<Self>, before: &MetadataImage) {
+        let (now, size) = (self.image(), |topic: &Arc<TopicImage>| (topic.id, topic.count()));
+        if now.by_id.values().map(size).ne(before.by_id.values().map(size)) {
+            let followers: Vec<_> = self.followers.borrow().values().cloned().collect();
+            followers.into_iter().for_each(|follower| follower.on_topics(self));
+        }
     }
 
     /// Has every partition keep its records as its topic, or the broker, says now.
@@ -525,17 +535,16 @@ impl Shard {
                 self.logs.unmake(&new);
                 Ok(())
             }
-            TopicStep::Adopt => self.adopt(image, &new, !change.new.is_empty()).await,
+            TopicStep::Adopt => self.adopt(image, &new).await,
         }
     }
 
     /// Takes over a new image: serves partitions that are new, closes and removes those that are gone, and tells whoever
-    /// follows topics, also of what came elsewhere (`some_came`). Returns the first failure; everything else is done all the same.
+    /// follows topics. Returns the first failure; everything else is done all the same.
     async fn adopt(
         self: &Rc<Self>,
         image: Arc<MetadataImage>,
         new: &[TopicPartition],
-        some_came: bool,
     ) -> Result<(), StorageError> {
         let mut result = Ok(());
         let mut slice = Slice::begin();
@@ -555,15 +564,9 @@ impl Shard {
             self.hosted.borrow().values().filter(|hosted| is_gone(hosted.id)).cloned().collect();
         let before = std::mem::replace(&mut *self.image.borrow_mut(), Arc::clone(&image));
         self.parked_fetches.forget_all();
-        // A topic that went may have had no partition here, and offsets all the same.
         let some_went =
             !gone.is_empty() || before.by_id.keys().any(|id| !image.by_id.contains_key(id));
-        if some_went || some_came {
-            let followers: Vec<_> = self.followers.borrow().values().cloned().collect();
-            for follower in followers {
-                follower.on_topics(self);
-            }
-        }
+        self.tell_of_topics(&before);
         for hosted in gone {
             self.change_hosted().remove(&hosted.id);
             result = self.remove_gone(&hosted).await.and(result);

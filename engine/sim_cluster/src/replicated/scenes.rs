@@ -316,3 +316,28 @@ fn what_was_read_of_acks_1_survives_a_power_cut_of_its_leader() {
     let before = run.read_all();
     run.read_after_a_power_cut(&before);
 }
+
+#[test]
+fn a_group_hears_of_a_topic_that_is_on_other_brokers_alone() {
+    let mut run = calm();
+    for topic in ["__consumer_offsets", "__share_group_state"] {
+        assert!(run.model().create_on(&[1], topic, 1, 1, 1));
+    }
+    let beat = |run: &mut Run, member_epoch| {
+        run.until_whole_for(Duration::from_millis(100));
+        let request = ShareGroupHeartbeatRequest {
+            group_id: "g".to_owned(),
+            member_id: "a".to_owned(),
+            member_epoch,
+            subscribed_topic_names: (member_epoch == 0).then(|| vec!["late".to_owned()]),
+            ..Default::default()
+        };
+        run.visit(async move |mut leaders| {
+            let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
+            coordinator.ask::<_, ShareGroupHeartbeatResponse>(&request, 1).await.unwrap()
+        })
+    };
+    let epoch = beat(&mut run, 0).member_epoch;
+    assert!(run.model().create_on(&[2], "late", 1, 1, 1));
+    assert_eq!(beat(&mut run, epoch).assignment.unwrap().topic_partitions.len(), 1);
+}

@@ -21,7 +21,7 @@ pub(crate) async fn handle(
         for one in topic.partitions {
             let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
             let partition = one.partition;
-            let step = shares.step(key, move |states, key, now| {
+            let step = shares.keep(key, move |states, key, now| {
                 states.initialize(now, key, one.state_epoch, one.start_offset);
             });
             let done = step.await;

@@ -35,7 +35,7 @@ pub(crate) async fn handle(
                 completed: one.delivery_complete_count,
                 batches: batches.collect(),
             };
-            let step = shares.step(key, move |states, key, now| states.write(now, key, &update));
+            let step = shares.keep(key, move |states, key, now| states.write(now, key, &update));
             let done = step.await.flatten();
             let error = done.err();
             partitions.push(ShareStatePartitionResult {
