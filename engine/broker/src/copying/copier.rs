@@ -436,7 +436,7 @@ impl Copier {
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
         self.until_durable().await;
-        let mut slice = Slice::begin();
+        let (mut slice, long_at) = (Slice::begin(), clock::now() + Duration::from_millis(100));
         for part in got {
             let topic_id = match part.topic {
                 TopicRef::Id(id) => Some(id),
@@ -467,6 +467,10 @@ impl Copier {
                     let taken = self.take(one, part).await;
                     self.on_copied(one, part);
                     self.taken.extend(taken);
+                }
+                // To begin anew takes syncs: partitions that are in sync do not wait for many.
+                ErrorCode::OffsetOutOfRange if is_replica && clock::now() >= long_at => {
+                    self.rest(one.id)
                 }
                 ErrorCode::OffsetOutOfRange => self.go_where_it_begins(one).await?,
                 error => self.on_error(one, error),
@@ -644,19 +648,17 @@ impl Copier {
             if batch.last_offset() < end {
                 continue;
             }
-            // No checksum covers the offset: one that no consumer may see yet is wrong.
-            let is_in_place = match is_replica {
-                // Gaps are in what is committed, of which a new leader may not know all.
-                true => {
-                    batch.base_offset().0 <= end.0.max(part.high_watermark).saturating_add(GAP_MAX)
-                }
-                false => batch.last_offset().0 < part.high_watermark,
-            };
-            let is_whole = batch.last_offset_delta() >= 0 && batch.crc_matches() && is_in_place;
-            if !is_whole {
+            if !self.is_whole(batch, end, part.high_watermark) {
                 hosted.complain(&format!("a batch at offset {} came damaged", batch.base_offset()));
                 self.rest(one.id);
                 break;
+            }
+            if batch.base_offset() < hosted.log.log_start() && batch.record_count() == 0 {
+                // A gap there, of which the beginning is deleted here.
+                match self.fill(hosted, batch.last_offset().plus(1), batch.leader_epoch()) {
+                    Ok(()) => continue,
+                    Err(_) => break,
+                }
             }
             if batch.base_offset() < end {
                 // It was written anew there, over where the copy ends: it is taken as a whole.
@@ -689,6 +691,19 @@ impl Copier {
         (end > before).then(|| Taken { id: one.id, hosted: Rc::clone(hosted), end, failures })
     }
 
+    /// Whether a batch that comes behind `end` is as its leader wrote it.
+    fn is_whole(&self, batch: RecordBatch<'_>, end: Offset, high_watermark: i64) -> bool {
+        // No checksum covers the offset: one that no consumer may see yet is wrong.
+        let is_in_place = match self.manner {
+            // Gaps are in what is committed, of which a new leader may not know all.
+            Manner::Replica => {
+                batch.base_offset().0 <= end.0.max(high_watermark).saturating_add(GAP_MAX)
+            }
+            Manner::Client => batch.last_offset().0 < high_watermark,
+        };
+        batch.last_offset_delta() >= 0 && batch.crc_matches() && is_in_place
+    }
+
     /// Brings the copy's end to an offset where nothing is left before it at the source.
     fn fill(
         &self,
@@ -715,6 +730,15 @@ impl Copier {
         let own_end = one.hosted.log.log_end();
         self.begins.remove(&one.id);
         if let Some(start) = start.get(&index).filter(|start| own_end.0 < **start) {
+            // What became of its producers and their transactions is in what it has missed.
+            if own_end > Offset::ZERO && self.manner == Manner::Replica {
+                self.begin_anew(one).await;
+                return Ok(());
+            }
+            if own_end > Offset::ZERO && !forget_all(&one.hosted).await {
+                self.rest(one.id);
+                return Ok(());
+            }
             // Before the end is asked for: a new leader tells none until its followers have made up.
             self.begins.insert(one.id, Offset(*start));
             return Ok(());
@@ -735,6 +759,15 @@ impl Copier {
         }
         Ok(())
     }
+}
+
+/// Deletes a shadow's records, and what it knows of their producers. False: the disk refuses.
+async fn forget_all(hosted: &HostedPartition) -> bool {
+    if hosted.delete_records(None).await.is_err() {
+        return false;
+    }
+    hosted.producers.borrow_mut().on_unread();
+    hosted.save_producers_now().await.is_ok()
 }
 
 /// How long a fetch may wait where nothing comes: well within `replica.lag.time.max.ms`, or the next record would find a

@@ -341,3 +341,46 @@ fn a_group_hears_of_a_topic_that_is_on_other_brokers_alone() {
     assert!(run.model().create_on(&[2], "late", 1, 1, 1));
     assert_eq!(beat(&mut run, epoch).assignment.unwrap().topic_partitions.len(), 1);
 }
+
+/// Deletes the records of the first partition.
+async fn delete_all(leaders: &mut Leaders) -> ErrorCode {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
+    let topics = vec![DeleteRecordsTopic { name: WIDE.to_owned(), partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 50 };
+    let leader = leaders.of(WIDE, 0).await.unwrap();
+    let told: DeleteRecordsResponse = leader.ask(&request, 1).await.unwrap();
+    ErrorCode::from_code(told.topics[0].partitions[0].error_code)
+}
+
+/// A broker has a transaction's record, is away when that is aborted, and leads later: it is not open there.
+fn one_misses_a_marker(meanwhile: impl FnOnce(&mut Run)) {
+    let mut run = calm();
+    run.visit(async |mut leaders| {
+        let producer = producer_of(&mut leaders, "t").await;
+        assert!(leaders.send_in("t", producer, 0, (WIDE, 0), 0).await.1);
+    });
+    run.world.kill(run.members[1].machine);
+    run.world.run_for(Duration::from_secs(5));
+    meanwhile(&mut run);
+    run.start(2);
+    run.until_whole_for(Duration::from_millis(600));
+    run.elect_others();
+    assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)));
+    run.until_whole_for(Duration::from_millis(600));
+    let got = run.visit(async |mut leaders| {
+        let leader = leaders.of(WIDE, 0).await.unwrap();
+        leader.fetch_led(WIDE, None, &[(0, 2)], true, 1 << 16, 0).await.unwrap().remove(0)
+    });
+    assert!(got.high_watermark > 2 && got.last_stable == got.high_watermark, "{got:?}");
+}
+
+#[test]
+fn no_transaction_stays_open_where_its_marker_was_deleted() {
+    one_misses_a_marker(|run| {
+        run.visit(async |mut leaders| {
+            while leaders.of(WIDE, 0).await.is_none() {}
+            assert_eq!(delete_all(&mut leaders).await, ErrorCode::None);
+            leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap();
+        });
+    });
+}
