@@ -52,6 +52,7 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
         now_ms: 1_000,
         min_lag_ms: 0,
         delete_retention_ms: 0,
+        grace_ms: 0,
         map_bytes: 32 << 20,
         last_batches: BTreeMap::new(),
         aborted: Vec::new(),

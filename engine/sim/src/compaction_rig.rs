@@ -538,6 +538,7 @@ async fn compact(machine: &Machine, opened: &Opened, random: &mut Random) {
         now_ms: machine.now_ms.get(),
         min_lag_ms: 0,
         delete_retention_ms: machine.retention_ms,
+        grace_ms: 0,
         // Often less than the keys there are.
         map_bytes: if random.one_in(2) { 64 * 24 } else { 100_000 },
         last_batches: opened.producers.borrow().last_batches().collect(),

@@ -511,6 +511,7 @@ fn compaction_gives_everything_else_its_turns() {
             now_ms: 0,
             min_lag_ms: 0,
             delete_retention_ms: 0,
+            grace_ms: 0,
             map_bytes: 1 << 20,
             last_batches: BTreeMap::new(),
             aborted: Vec::new(),

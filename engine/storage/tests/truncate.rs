@@ -181,6 +181,7 @@ fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
             now_ms: 0,
             min_lag_ms: 0,
             delete_retention_ms: 0,
+            grace_ms: 0,
             map_bytes: 1 << 20,
             last_batches: BTreeMap::new(),
             aborted: Vec::new(),

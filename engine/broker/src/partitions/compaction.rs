@@ -71,6 +71,17 @@ async fn dirtiest(
     found.map(|(_, hosted, topic, rules)| (hosted, topic, rules))
 }
 
+/// A replica that comes back and finds a tombstone or a marker gone keeps the key, or the transaction open. They wait for it,
+/// but not for ever: a shadow is never in sync.
+fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
+    const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
+    let image = shard.image();
+    let topic = image.by_id.get(&hosted.id.topic_id);
+    let placed = topic.and_then(|topic| topic.placed(hosted.id.partition.0));
+    let is_whole = placed.is_none_or(|placed| placed.in_sync.len() == placed.replicas.len());
+    if is_whole { 0 } else { WEEK_MS }
+}
+
 /// Compacts one log. False: the shard stops.
 async fn compact(
     shard: &Rc<Shard>,
@@ -102,6 +113,7 @@ async fn compact(
         now_ms: clock::unix_ms(),
         min_lag_ms: rules.lag_ms_min,
         delete_retention_ms: rules.delete_retention_ms,
+        grace_ms: grace_ms(shard, hosted),
         map_bytes: shard.node.config.cleaner_map_bytes,
         last_batches,
         aborted,

@@ -384,3 +384,30 @@ fn no_transaction_stays_open_where_its_marker_was_deleted() {
         });
     });
 }
+
+#[test]
+fn compaction_keeps_a_marker_for_who_is_away() {
+    one_misses_a_marker(|run| {
+        for (name, value) in [
+            ("cleanup.policy", "compact"),
+            ("segment.ms", "1"),
+            ("delete.retention.ms", "0"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ] {
+            run.model().set(WIDE, name, value);
+        }
+        for _ in 0..6 {
+            run.visit(async |mut leaders| {
+                let (mut builder, now) =
+                    (model::BatchBuilder::default(), runtime::clock::unix_ms());
+                builder.begin(now);
+                builder.push(now, Some(b"k"), Some(&[0; 8]), &[]);
+                let batch = builder.finish(model::Compression::None);
+                while leaders.of(WIDE, 0).await.is_none() {}
+                leaders.produce(WIDE, 0, -1, batch).await.unwrap();
+            });
+            // log.cleaner.backoff.ms
+            run.world.run_for(Duration::from_secs(16));
+        }
+    });
+}

@@ -58,6 +58,8 @@ pub struct CompactionPlan<'a> {
     pub min_lag_ms: i64,
     /// How long tombstones and markers stay once nothing else is left (`delete.retention.ms`).
     pub delete_retention_ms: i64,
+    /// And so much longer this time, for a replica that may lack them.
+    pub grace_ms: i64,
     /// Memory for the keys.
     pub map_bytes: usize,
     /// The last batch of each producer, which says how its sequence goes on.
@@ -238,7 +240,7 @@ impl Cleaning<'_> {
         }
         let (now_ms, horizon) =
             (self.plan.now_ms, self.plan.now_ms.saturating_add(self.plan.delete_retention_ms));
-        let old = batch.delete_horizon().is_some_and(|at| at <= now_ms);
+        let old = batch.delete_horizon().is_some_and(|at| at <= now_ms - plan.grace_ms);
         let is_aborted = self.plan.is_aborted(batch);
         let (base, map) = (batch.base_offset(), &self.map);
         let keep = |record: Record<'_>| {
@@ -293,7 +295,7 @@ impl Cleaning<'_> {
                 let horizon = self.plan.now_ms.saturating_add(self.plan.delete_retention_ms);
                 out.push(self.filter.with_horizon(batch, horizon).unwrap_or(batch));
             }
-            Some(at) if at > self.plan.now_ms => out.push(batch),
+            Some(at) if at > self.plan.now_ms - self.plan.grace_ms => out.push(batch),
             Some(_) => out.tail = Some((batch.bytes().to_vec(), Some(batch.last_offset()))),
         }
     }
