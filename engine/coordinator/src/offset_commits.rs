@@ -54,6 +54,7 @@ impl GroupCoordinator {
                             metadata: metadata.to_owned(),
                             commit_timestamp: now.unix_ms,
                             expire_timestamp: retention_ms.map(|ms| now.unix_ms.saturating_add(ms)),
+                            topic_id: id.1,
                         };
                         let group = &request.group_id;
                         let record = offset_record(group, &topic.name, index, Some(&value));
@@ -264,26 +265,27 @@ impl GroupCoordinator {
     /// Topics came, went or grew: offsets of those that are gone are forgotten, and consumer groups that want any of
     /// them assign anew.
     pub fn on_topics(&mut self, topics: &dyn Topics) {
-        let exists = |topic: &str| topics.find(topic).is_some();
+        // One may have been deleted and made again since this was last told.
+        let is_gone = |now: Option<_>, of: Option<_>| now.is_none() || of.is_some() && of != now;
+        let id_of = |topic: &str| topics.find(topic).map(|(id, _)| id);
         self.follow_topics(topics);
         self.share_groups_follow(topics);
         self.streams_groups_follow(topics);
         let mut touched = Vec::new();
         for (id, group) in &mut self.groups {
-            let gone: Vec<String> =
-                group.offsets.by_topic.keys().filter(|topic| !exists(topic)).cloned().collect();
-            for (topic, partition) in group.pending_offsets.partitions() {
-                if !exists(&topic) {
-                    group.pending_offsets.forget_before(&topic, partition, u64::MAX);
-                    self.effects.records.push(offset_record(id, &topic, partition, None));
-                    touched.push(id.clone());
-                }
+            let mut gone = std::collections::BTreeSet::new();
+            for (topic, partitions) in &group.offsets.by_topic {
+                let now = id_of(topic);
+                let old = partitions.iter().filter(|(_, value)| is_gone(now, value.topic_id));
+                gone.extend(old.map(|(partition, _)| (topic.clone(), *partition)));
             }
-            for topic in gone {
-                let partitions = group.offsets.by_topic.remove(&topic).unwrap_or_default();
-                for partition in partitions.keys() {
-                    self.effects.records.push(offset_record(id, &topic, *partition, None));
-                }
+            let pending = group.pending_offsets.values();
+            let old = pending.filter(|((topic, _), value)| is_gone(id_of(topic), value.topic_id));
+            gone.extend(old.map(|(place, _)| place.clone()));
+            for (topic, partition) in gone {
+                group.offsets.remove(&topic, partition);
+                group.pending_offsets.forget_before(&topic, partition, u64::MAX);
+                self.effects.records.push(offset_record(id, &topic, partition, None));
                 touched.push(id.clone());
             }
         }

@@ -12,6 +12,11 @@ pub(crate) struct PendingOffsets {
 }
 
 impl PendingOffsets {
+    /// Of all transactions.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (&(String, i32), &OffsetCommitValue)> {
+        self.by_producer.values().flatten().map(|(place, (_, value))| (place, value))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.by_producer.is_empty()
     }

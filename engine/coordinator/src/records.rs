@@ -1,11 +1,11 @@
 //! The records of `__consumer_offsets`, in Kafka's format (its OffsetCommit and GroupMetadata keys
-//! and values): written at value version 3, read at all versions up to 4, which Kafka 4.4 writes.
+//! and values): groups are written at value version 3 and offsets at 4, as Kafka 4.4 does; all versions up to 4 are read.
 
 use crate::consumer::records::{ConsumerRecord, read_key, read_value};
 use crate::log_record::LogRecord;
 use crate::share::records::{self as share, ShareGroupRecord};
 use crate::streams::records::{self as streams, StreamsGroupRecord};
-use model::LeaderEpoch;
+use model::{LeaderEpoch, TopicId};
 use wire::WireError;
 use wire::primitives::{Reader, put_count, put_string};
 
@@ -28,6 +28,8 @@ pub struct OffsetCommitValue {
     pub commit_timestamp: i64,
     /// When it goes, if its committer said so (before KIP-211).
     pub expire_timestamp: Option<i64>,
+    /// Which of the topics of that name it is of, if known.
+    pub topic_id: Option<TopicId>,
 }
 
 /// A member as it is stored.
@@ -105,16 +107,24 @@ pub(crate) fn offset_record(
 ) -> LogRecord {
     let value = value.map(|value| {
         // Only version 1 has room for the committer's own end.
-        let version = if value.expire_timestamp.is_some() { 1 } else { VALUE_VERSION };
+        let version = match (value.expire_timestamp, value.topic_id) {
+            (Some(_), _) => 1,
+            (None, None) => VALUE_VERSION,
+            (None, Some(_)) => FLEXIBLE_VERSION,
+        };
         let mut out = version.to_be_bytes().to_vec();
         out.extend_from_slice(&value.offset.to_be_bytes());
-        if version == VALUE_VERSION {
+        if version >= VALUE_VERSION {
             out.extend_from_slice(&value.leader_epoch.map_or(-1, |epoch| epoch.0).to_be_bytes());
         }
-        put_string(&mut out, Some(&value.metadata), false);
+        put_string(&mut out, Some(&value.metadata), version == FLEXIBLE_VERSION);
         out.extend_from_slice(&value.commit_timestamp.to_be_bytes());
         if let Some(at) = value.expire_timestamp {
             out.extend_from_slice(&at.to_be_bytes());
+        } else if let Some(id) = value.topic_id {
+            // One tag: number 0, of 16 bytes.
+            out.extend([1, 0, 16]);
+            out.extend(id.0);
         }
         out
     });
@@ -193,7 +203,7 @@ fn read_offset(value: &[u8]) -> Result<OffsetCommitValue, WireError> {
         return Err(WireError::Count);
     }
     let stated = |number: i64| (number >= 0).then_some(number);
-    Ok(OffsetCommitValue {
+    let mut value = OffsetCommitValue {
         offset: reader.i64()?,
         leader_epoch: match version {
             3.. => Some(reader.i32()?).filter(|epoch| *epoch != -1).map(LeaderEpoch),
@@ -202,7 +212,15 @@ fn read_offset(value: &[u8]) -> Result<OffsetCommitValue, WireError> {
         metadata: reader.string(version == FLEXIBLE_VERSION)?.unwrap_or_default().to_owned(),
         commit_timestamp: reader.i64()?,
         expire_timestamp: if version == 1 { stated(reader.i64()?) } else { None },
-    })
+        topic_id: None,
+    };
+    reader.tags(version == FLEXIBLE_VERSION, |tag, field| {
+        if tag == 0 {
+            value.topic_id = Some(field.topic_id()?).filter(|id| *id != TopicId::ZERO);
+        }
+        Ok(())
+    })?;
+    Ok(value)
 }
 
 fn read_group(value: &[u8]) -> Result<StoredGroup, WireError> {
@@ -276,6 +294,7 @@ mod tests {
             metadata: "näh".to_owned(),
             commit_timestamp: 1_700_000_000_000,
             expire_timestamp: None,
+            topic_id: None,
         };
         let record = offset_record("g", "t", 5, Some(&value));
         // Byte for byte what Kafka writes: any lag tool reads it.
@@ -292,6 +311,13 @@ mod tests {
         let read = read_record(&record.key, record.value.as_deref()).unwrap();
         assert_eq!(read, offset(Some(value.clone())));
         assert_eq!(read_record(&record.key, None).unwrap(), offset(None));
+        let of_id = OffsetCommitValue { topic_id: Some(TopicId([7; 16])), ..value.clone() };
+        let written = offset_record("g", "t", 5, Some(&of_id)).value.unwrap();
+        assert_eq!(
+            written,
+            [&[0, 4], &expected[2..14], &[5], &expected[16..], &[1, 0, 16], &[7; 16]].concat()
+        );
+        assert_eq!(read_offset(&written).unwrap(), of_id);
         (value.expire_timestamp, value.leader_epoch) = (Some(9), None);
         let record = offset_record("g", "t", 5, Some(&value));
         let read = read_record(&record.key, record.value.as_deref()).unwrap();

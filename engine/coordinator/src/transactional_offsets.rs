@@ -45,6 +45,7 @@ impl GroupCoordinator {
                 metadata: metadata.to_owned(),
                 commit_timestamp: now.unix_ms,
                 expire_timestamp: None,
+                topic_id: Some(id_of_topic),
             };
             let record = offset_record(group, topic, index, Some(&value));
             self.effects.transactional.push((producer, record));

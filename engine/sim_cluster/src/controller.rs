@@ -41,6 +41,7 @@ pub(crate) struct Controller {
     /// Where partitions are to move to.
     moves: BTreeMap<Key, Vec<BrokerId>>,
     next_producer_id: i64,
+    topics_made: u8,
     /// What the last registration has named.
     pub(crate) previous_epoch: i64,
 }
@@ -105,7 +106,8 @@ impl Controller {
         if self.cluster.topics.values().any(|topic| topic.name == name) {
             return false;
         }
-        let topic_id = TopicId::from_random([self.cluster.topics.len() as u8 + 1; 16]);
+        self.topics_made += 1;
+        let topic_id = TopicId::from_random([self.topics_made; 16]);
         let mut records =
             vec![MetadataRecord::TopicRecord(TopicRecord { name: name.to_owned(), topic_id })];
         let only_directory = |id: &i32| self.directories[&BrokerId(*id)][0];
@@ -127,6 +129,12 @@ impl Controller {
         records.push(setting(name, "min.insync.replicas", &in_sync_min.to_string()));
         self.write(records);
         true
+    }
+
+    #[cfg(test)]
+    pub(crate) fn delete(&mut self, topic_id: TopicId) {
+        let record = wire::metadata_records::RemoveTopicRecord { topic_id };
+        self.write(vec![MetadataRecord::RemoveTopicRecord(record)]);
     }
 
     #[cfg(test)]

@@ -411,3 +411,23 @@ fn compaction_keeps_a_marker_for_who_is_away() {
         }
     });
 }
+
+#[test]
+fn offsets_do_not_pass_to_another_topic_of_the_same_name() {
+    let mut run = calm();
+    assert!(run.model().create_on(&[1], "__consumer_offsets", 1, 1, 1));
+    run.until_whole_for(Duration::from_millis(100));
+    run.visit(async |mut leaders| {
+        let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
+        coordinator.commit(("g", "", -1), (WIDE, 0), 5, 8).await.unwrap();
+    });
+    let committed = async |mut leaders: Leaders| {
+        leaders.coordinator_of(GROUP_KEY, "g").await.unwrap().committed("g", WIDE, 0).await
+    };
+    run.restart_with(1, |_| ());
+    assert_eq!(run.visit(committed), Some((ErrorCode::None, 5)));
+    run.model().delete(TopicId::from_random([1; 16]));
+    assert!(run.model().create(WIDE, 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(100));
+    assert_eq!(run.visit(committed), Some((ErrorCode::None, 0)));
+}
