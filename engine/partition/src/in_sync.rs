@@ -77,6 +77,8 @@ struct Follower {
     leader_end: Offset,
     /// The HighWatermark that it was told last.
     told: Offset,
+    /// The log start that it is being told, and for how many more fetches.
+    told_start: (Offset, u8),
     /// When it had last all that the leader had; `None`: never, as far as this leader knows.
     caught_up_ms: Option<u64>,
     /// For so many more looks it counts as slow.
@@ -204,6 +206,7 @@ impl InSyncReplicas {
         }
         (follower.end, follower.fetch, follower.epoch) = (Some(end), fetch, epoch);
         follower.start = has.start;
+        follower.told_start.1 = follower.told_start.1.saturating_sub(1);
         (follower.fetched_ms, follower.leader_end) = (now_ms, leader_end);
         Ok(true)
     }
@@ -213,6 +216,23 @@ impl InSyncReplicas {
         assert!(high_watermark.0 >= 0, "a HighWatermark is an offset");
         let follower = self.others.get_mut(&to);
         follower.is_some_and(|to| std::mem::replace(&mut to.told, high_watermark) < high_watermark)
+    }
+
+    /// The same of the log's start. That is news until the follower says that it begins there, for not all that is read is
+    /// sent; but for a few fetches only, for its disk may refuse.
+    pub fn tell_start(&mut self, to: BrokerId, start: Offset) -> bool {
+        assert!(start.0 >= 0, "a log begins at an offset");
+        let Some(follower) = self.others.get_mut(&to) else { return false };
+        if follower.told_start.0 < start {
+            follower.told_start = (start, 3);
+        }
+        follower.start < start && follower.told_start.1 > 0
+    }
+
+    /// Whether all that are in sync have said that they have nothing below this.
+    #[must_use]
+    pub fn all_begin_at(&self, start: Offset) -> bool {
+        self.in_sync.iter().filter_map(|id| self.others.get(id)).all(|one| one.start >= start)
     }
 
     /// First offset that somebody lacks for whom the HighWatermark waits.

@@ -32,9 +32,12 @@ use model::{
     ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
 };
 use runtime::budget::Budget;
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use share_partition::ShareCounts;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use wire::api_key::{Api, ApiKey};
 use wire::messages::{
     CreatableTopic, Message, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
@@ -199,6 +202,25 @@ impl<'a> Partitions<'a> {
             let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
             hosted.check_writable()?;
             hosted.delete_records(offset).await.inspect(|_| hosted.wake_copies(&*owner))
+        };
+        self.0.call(self.0.owner_of(id), on_owner).await
+    }
+
+    /// Waits until all that are in sync have deleted what is below `start`: whoever leads next must not serve it again.
+    pub(crate) async fn until_deleted(
+        self,
+        id: TopicPartition,
+        start: Offset,
+        until: Nanos,
+    ) -> Result<(), ErrorCode> {
+        let on_owner = async move |owner: Rc<Shard>| {
+            while !owner.hosted(id).ok_or_else(|| owner.why_absent(id))?.all_begin_at(start) {
+                if clock::now() >= until {
+                    return Err(ErrorCode::RequestTimedOut);
+                }
+                timer::sleep(Duration::from_millis(5)).await;
+            }
+            Ok(())
         };
         self.0.call(self.0.owner_of(id), on_owner).await
     }

@@ -191,12 +191,20 @@ impl HostedPartition {
         }
     }
 
-    /// A follower is told the HighWatermark. Whether it wants to know at once, for consumers that read there.
+    /// A follower is told the HighWatermark. Whether it wants to know at once, for consumers that read there, or
+    /// because records were deleted.
     pub(crate) fn tell_high_watermark(&self, host: &impl Host, to: BrokerId) -> bool {
         let high_watermark = self.leader.borrow().high_watermark();
         let mut in_sync = self.in_sync.borrow_mut();
         let is_news = in_sync.as_mut().is_some_and(|others| others.tell(to, high_watermark));
-        is_news && host.sends_to_followers()
+        let start = self.leader.borrow().log_start();
+        let is_deleted = in_sync.as_mut().is_some_and(|others| others.tell_start(to, start));
+        is_deleted || is_news && host.sends_to_followers()
+    }
+
+    /// As `InSyncReplicas::all_begin_at`.
+    pub(crate) fn all_begin_at(&self, start: Offset) -> bool {
+        self.in_sync.borrow().as_ref().is_none_or(|all| all.all_begin_at(start))
     }
 
     /// Of the followers in sync that have what comes from an offset on, and that `is_there` takes, the one that is furthest.

@@ -431,3 +431,14 @@ fn offsets_do_not_pass_to_another_topic_of_the_same_name() {
     run.until_whole_for(Duration::from_millis(100));
     assert_eq!(run.visit(committed), Some((ErrorCode::None, 0)));
 }
+
+#[test]
+fn records_count_as_deleted_once_all_in_sync_have_done_so() {
+    let mut run = calm();
+    for (is_cut, told) in [(false, ErrorCode::None), (true, ErrorCode::RequestTimedOut)] {
+        run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+        run.world.run_for(Duration::from_millis(2_100));
+        run.world.cut_link(run.members[0].machine, run.members[2].machine, is_cut);
+        assert_eq!(run.visit(async |mut leaders| delete_all(&mut leaders).await), told);
+    }
+}

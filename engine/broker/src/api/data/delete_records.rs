@@ -1,12 +1,13 @@
-//! DeleteRecords 0-2 (KIP-107). Answered once the new log start is durable.
+//! DeleteRecords 0-2 (KIP-107). Answered once the new log start is durable on all that are in sync.
 
 use crate::api::rooms::Partitions;
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
 use model::{ErrorCode, Offset};
-use runtime::Slice;
+use runtime::{Slice, clock};
 use std::collections::BTreeMap;
+use std::time::Duration;
 use wire::WireError;
 use wire::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
@@ -22,6 +23,7 @@ pub(crate) async fn handle(
 ) -> Result<DeleteRecordsResponse, WireError> {
     let asked = read::<DeleteRecordsRequest>(request)?;
     let image = held.image();
+    let until = clock::now() + Duration::from_millis(asked.timeout_ms.max(0) as u64);
     let (mut topics, rights) = (Vec::new(), held.rights(request));
     for topic in each_once_the_last(asked.topics).await {
         let mut partitions = Vec::new();
@@ -51,6 +53,17 @@ pub(crate) async fn handle(
             });
         }
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
+    }
+    // Only now: followers do all of them at the same time.
+    for topic in topics.iter_mut().filter(|_| image.has_peers()) {
+        for done in topic.partitions.iter_mut().filter(|one| one.error_code == 0) {
+            if let Some(id) =
+                image.topic(&topic.name).and_then(|t| t.partition(done.partition_index))
+                && let Err(error) = held.until_deleted(id, Offset(done.low_watermark), until).await
+            {
+                done.error_code = error.code();
+            }
+        }
     }
     Ok(DeleteRecordsResponse { topics, ..Default::default() })
 }
