@@ -174,6 +174,21 @@ impl ProducerState {
         stored
     }
 
+    /// As `Log::truncate`, which removes the snapshot. One that still holds is put back: without it all of the log is read,
+    /// and producers whose records are deleted are forgotten.
+    pub(crate) async fn truncate(&self, log: &Log, to: Offset) -> Result<Offset, StorageError> {
+        self.saved.until(|| (!self.saving.get()).then_some(())).await;
+        let stored = log.load_beside(FILE).await.ok().flatten().filter(|_| !self.in_doubt.get());
+        let end = log.truncate(to).await?;
+        let holds = |bytes: &Vec<u8>| Producers::decode(bytes).is_some_and(|(_, to)| to <= end);
+        if let Some(bytes) = stored.filter(holds)
+            && let Err(error) = log.store_beside(FILE, &bytes).await
+        {
+            warning!("partition {}: snapshot of producers not written: {error}", log.id());
+        }
+        Ok(end)
+    }
+
     /// The log is closed at `end`, all of it durable: a start need not read it.
     pub(crate) async fn close(&self, log: &Log, end: Offset) -> Result<(), StorageError> {
         let changed = self.borrow().changes() != self.saved_changes.get();

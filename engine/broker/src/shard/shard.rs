@@ -655,7 +655,7 @@ impl Shard {
         self.change_hosted().remove(&hosted.id);
         hosted.give_back(&**self).await;
         let log = Rc::clone(&hosted.log);
-        let cut = log.truncate(to).await;
+        let cut = hosted.producers.truncate(&log, to).await;
         self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])
             .await;
         if let Some(hosted) = self.replica(hosted.id) {

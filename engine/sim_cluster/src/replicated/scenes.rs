@@ -442,3 +442,30 @@ fn records_count_as_deleted_once_all_in_sync_have_done_so() {
         assert_eq!(run.visit(async |mut leaders| delete_all(&mut leaders).await), told);
     }
 }
+
+#[test]
+fn who_cuts_off_its_end_still_knows_its_producers() {
+    let mut run = calm();
+    let once = async |mut leaders: Leaders| {
+        let mut builder = model::BatchBuilder::default();
+        builder.begin(0);
+        builder.set_producer(Producer { id: model::ProducerId(0), epoch: 0 }, 0, false);
+        builder.push(0, None, Some(&[0; 8]), &[]);
+        leaders.produce(WIDE, 0, -1, builder.finish(model::Compression::None)).await
+    };
+    assert_eq!(run.visit(once), Some(0));
+    run.visit(async |mut leaders| {
+        assert_eq!(delete_all(&mut leaders).await, ErrorCode::None);
+        leaders.produce(WIDE, 0, -1, &one_record(1)).await.unwrap();
+    });
+    (1..3).for_each(|to| run.world.cut_link(run.members[0].machine, run.members[to].machine, true));
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(2)).await.unwrap());
+    for _ in 0..2 {
+        run.elect_others();
+        run.world.run_for(Duration::from_millis(100));
+        run.heal(0);
+        run.until_whole_for(Duration::from_secs(2));
+    }
+    assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
+    assert_eq!(run.visit(once), Some(0));
+}
