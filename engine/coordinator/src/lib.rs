@@ -43,7 +43,7 @@ pub use share::states::{ShareStateUpdate, ShareStates};
 pub use step::{Client, Now, Ticket, Topics};
 pub use streams::config::StreamsGroupConfig;
 pub use streams::records::StreamsGroupRecord;
-pub use transaction::TransactionState;
+pub use transaction::{EPOCH_LAST, TransactionState};
 pub use transaction_coordinator::{
     ClientVersion, Ending, TransactionConfig, TransactionCoordinator, TransactionEffects,
 };

@@ -4,7 +4,7 @@ use model::{ErrorCode, Producer, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The last epoch that clients are given: the one after it is kept for fencing them.
-pub(crate) const EPOCH_LAST: i16 = i16::MAX - 1;
+pub const EPOCH_LAST: i16 = i16::MAX - 1;
 
 macro_rules! transaction_states {
     ($($(#[$doc:meta])* $name:ident = $code:literal;)*) => {

@@ -20,8 +20,8 @@ use crate::sharing::share_sessions::{Change, Member};
 use crate::sharing::upkeep;
 use crate::sharing::work::{self, Ask, Given};
 use coordinator::{
-    Answer, Client, ClientVersion, GroupCoordinator, Now, SharePartitionKey, ShareState,
-    ShareStates, Ticket, TransactionCoordinator,
+    Answer, Client, ClientVersion, EPOCH_LAST, GroupCoordinator, Now, SharePartitionKey,
+    ShareState, ShareStates, Ticket, TransactionCoordinator,
 };
 use metadata::changes::{Created, NewTopic, Refusal};
 use metadata::group_settings::ShareRules;
@@ -583,7 +583,9 @@ impl Transactions<'_> {
         let name = id.to_owned();
         state_log::at_home(self.0, id, move |shard, log: Rc<TransactionLog>| async move {
             let step = log.run(&shard, |here: Here<'_>, coordinator, now| {
-                let fresh = here.take_producer_id()?;
+                // Ids come from the controllers, without which transactions go on.
+                let is_last = producer.epoch >= EPOCH_LAST;
+                let fresh = if is_last { here.take_producer_id()? } else { producer.id };
                 coordinator.end(now, &name, producer, commit, version, fresh)
             });
             let ended = step.await??;

@@ -469,3 +469,16 @@ fn who_cuts_off_its_end_still_knows_its_producers() {
     assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
     assert_eq!(run.visit(once), Some(0));
 }
+
+#[test]
+fn transactions_go_on_without_controllers() {
+    let mut run = calm();
+    let mut producer = run.visit(async |mut leaders| producer_of(&mut leaders, "t").await);
+    run.world.pause(run.controller_machine, Duration::from_secs(600));
+    run.visit(async move |mut leaders| {
+        // More than a shard has ids in store.
+        for _ in 0..2_100 {
+            producer = leaders.end("t", producer, false, 0).await.unwrap();
+        }
+    });
+}
