@@ -217,3 +217,24 @@ pub(crate) fn check_snapshot(mut bytes: &[u8]) -> Result<(), String> {
     }
     if ends && bytes.is_empty() { Ok(()) } else { Err("the snapshot is cut short".to_owned()) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime};
+
+    #[test]
+    fn only_unfinished_files_of_the_log_are_swept() {
+        let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        let body = async {
+            let (files, _) = Files::open(Path::new("/m"), 0).await.unwrap();
+            for (name, stays) in [("state.tmp", true), ("0.log.tmp", false)] {
+                fs::replace(&files.dir.join(name), b"x").await.unwrap();
+                assert!(files.sweep().is_ok());
+                assert_eq!(fs::read(&files.dir.join(name)).await.is_ok(), stays, "{name}");
+            }
+        };
+        machine.block_on(body).unwrap();
+    }
+}

@@ -48,6 +48,17 @@ impl Run {
         self.visit_while(client, |_| ())
     }
 
+    /// What the first broker tells the controller after a power cut, and this change of its disk.
+    fn has_all_after_a_crash(&mut self, change: impl FnOnce(&Disk)) -> bool {
+        let epoch = |run: &Self| run.model().cluster.brokers[&BrokerId(1)].epoch;
+        let before = epoch(self);
+        self.world.cut_power(self.members[0].machine);
+        change(&self.members[0].disk);
+        self.start(1);
+        self.wait("a registration", |run| epoch(run) != before);
+        self.model().previous_epoch == before
+    }
+
     /// Stops a broker as an operator does, changes its disk, and waits until it is in sync again.
     fn restart_with(&mut self, broker: i32, change: impl FnOnce(&Disk)) {
         let member = &self.members[broker as usize - 1];
@@ -288,13 +299,7 @@ fn who_may_lack_something_after_a_crash_says_so() {
     run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
     let has_all_after = |run: &mut Run, change: &dyn Fn(&Disk)| {
         run.until_whole_for(Duration::from_millis(600));
-        let epoch = |run: &Run| run.model().cluster.brokers[&BrokerId(1)].epoch;
-        let before = epoch(run);
-        run.world.cut_power(run.members[0].machine);
-        change(&run.members[0].disk);
-        run.start(1);
-        run.wait("a registration", |run| epoch(run) != before);
-        run.model().previous_epoch == before
+        run.has_all_after_a_crash(change)
     };
     assert!(has_all_after(&mut run, &|_| ()));
     let lost = format!("/data/partitions/{}-0", TopicId::from_random([1; 16]));
@@ -481,4 +486,34 @@ fn transactions_go_on_without_controllers() {
             producer = leaders.end("t", producer, false, 0).await.unwrap();
         }
     });
+}
+
+#[test]
+fn a_new_leader_tells_no_end_before_what_was_acknowledged() {
+    // Some brokers are set to tell their followers at once.
+    for seed in 0..4 {
+        let mut run = calmed(Run::new(seed, false));
+        run.visit(async |mut leaders| {
+            for value in 0..5 {
+                leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
+            }
+        });
+        // The next has the records, and has not heard that all have.
+        run.world.kill(run.members[0].machine);
+        run.elect_others();
+        assert_eq!(run.visit(async |mut leaders| leaders.end_of(WIDE, 0).await), 5);
+    }
+}
+
+#[test]
+fn a_partition_that_comes_back_is_not_missing_what_went() {
+    let (mut run, topic) = (calm(), TOPICS[1].0);
+    run.visit(async |mut leaders| leaders.produce(topic, 0, -1, &one_record(7)).await.unwrap());
+    run.restart_with(1, |_| ());
+    run.model().begin_move(topic, 0, &[BrokerId(2)]);
+    run.until_whole_for(Duration::from_millis(100));
+    run.world.cut_link(run.members[0].machine, run.members[1].machine, true);
+    run.model().begin_move(topic, 0, &[BrokerId(2), BrokerId(1)]);
+    run.world.run_for(Duration::from_millis(100));
+    assert!(run.has_all_after_a_crash(|_| ()));
 }
