@@ -521,10 +521,11 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
                 warning!("transactions of {}: {}", log.hosted().id, error.name());
             }
         }
+        // Not at a start: that is when producers send again, and when a clock is most likely wrong.
+        timer::sleep(EXPIRE_EVERY).await;
         let before = clock::unix_ms().saturating_sub(shard.node.config.producer_id_expiration_ms);
         for hosted in shard.all_hosted() {
             hosted.producers.borrow_mut().expire(before);
         }
-        timer::sleep(EXPIRE_EVERY).await;
     }
 }
