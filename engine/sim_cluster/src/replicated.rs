@@ -524,7 +524,7 @@ impl Run {
         // Chosen before all have it.
         let place = (0..200).find_map(any_byte);
         (0..self.members.len()).for_each(|number| self.heal(number));
-        self.until_whole_for(Duration::from_millis(600));
+        self.until_whole_for(Duration::from_millis(1_200));
         match place.filter(|(path, at)| disk.byte_at(path, *at).is_some()) {
             Some((path, at)) if !self.random.one_in(4) => {
                 disk.flip_bit(path, at, self.random.below(8) as u8);

@@ -21,6 +21,8 @@ pub(crate) struct Member {
     pub(super) controller_epoch: Cell<i32>,
     /// When the controller answered last.
     pub(super) heard_at: Cell<Nanos>,
+    /// When a heartbeat failed last.
+    pub(super) unheard_at: Cell<Nanos>,
     /// When it answered again after a session had run out.
     back_at: Cell<Nanos>,
     /// All that was decided before then holds here.

@@ -130,8 +130,9 @@ impl Observer {
             ..Default::default()
         };
         let sent_at = clock::now();
-        let mut answer: LogFetchResponse =
-            connection.ask_within(&request, version, ANSWER_WITHIN).await?;
+        let asked = connection.ask_within(&request, version, ANSWER_WITHIN);
+        let gone = async { Err(self.until_replaced(sent_at).await) };
+        let mut answer: LogFetchResponse = runtime::race(asked, gone).await?;
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {}
             ErrorCode::InconsistentClusterId => {
@@ -152,6 +153,14 @@ impl Observer {
             }
         }
         Ok(())
+    }
+
+    /// A machine that loses power ends no connection on which nothing is sent. Heartbeats notice it sooner.
+    async fn until_replaced(&self, sent_at: Nanos) -> String {
+        timer::sleep(Duration::from_millis(WAIT_MS as u64) + RETRY).await;
+        let Member { heard_at, unheard_at, changed, .. } = &*self.member;
+        changed.until(|| (sent_at..heard_at.get()).contains(&unheard_at.get()).then_some(())).await;
+        "it is silent, and heartbeats have found a controller anew".to_owned()
     }
 
     async fn take(

@@ -238,6 +238,7 @@ pub(super) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
                     "the controller does not hear this broker, which is fenced before long: {why}"
                 );
                 connection = None;
+                member.unheard_at.set(clock::now());
                 controllers::forget(&shard);
                 waits = (waits * 2).min(every);
                 timer::sleep(waits).await;

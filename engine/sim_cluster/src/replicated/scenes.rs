@@ -517,3 +517,15 @@ fn a_partition_that_comes_back_is_not_missing_what_went() {
     run.world.run_for(Duration::from_millis(100));
     assert!(run.has_all_after_a_crash(|_| ()));
 }
+
+#[test]
+fn metadata_comes_soon_after_the_controller_has_lost_power() {
+    let mut run = calm();
+    let Controllers::Model(node) = run.controllers.clone() else { unreachable!() };
+    run.world.cut_power(run.controller_machine);
+    let node = Node { changed: Rc::default(), ..node };
+    run.world.start(run.controller_machine, move || controller_node::serve(node));
+    assert!(run.model().create("new", 1, 3, 2));
+    run.world.run_for(Duration::from_secs(2));
+    assert!(run.visit(async |mut leaders| leaders.of("new", 0).await.is_some()));
+}
