@@ -86,7 +86,6 @@ pub struct Config {
     pub offsets_partitions: i32,
     pub offsets_check_ms: u64,
     pub share_sessions_max: usize,
-    pub share_linger_ms: u64,
     pub share_states_partitions: i32,
     pub cleaner_backoff_ms: u64,
     /// Per shard, while it compacts.
@@ -152,7 +151,6 @@ impl Config {
             offsets_partitions: number("offsets.topic.num.partitions") as i32,
             offsets_check_ms: number("offsets.retention.check.interval.ms") as u64,
             share_sessions_max: number("group.share.max.share.sessions") as usize,
-            share_linger_ms: number("weir.share.linger.ms") as u64,
             share_states_partitions: number("share.coordinator.state.topic.num.partitions") as i32,
             cleaner_backoff_ms: number("log.cleaner.backoff.ms") as u64,
             cleaner_map_bytes: number("log.cleaner.dedupe.buffer.size") as usize,

@@ -262,9 +262,6 @@ settings! {
     "As offsets.topic.replication.factor, of __share_group_state";
     "share.coordinator.state.topic.min.isr" = "2", Int("N", 1, 32_767),
     "min.insync.replicas of __share_group_state when a member of a cluster has it made";
-    "weir.share.linger.ms" = "1", Int("MS", 0, 1_000),
-    "A share fetch that acknowledges less than half of the records that it asks for waits so long first: its member keeps \
-     up, and each such fetch costs a sync. 0: the lowest latency, for more CPU";
     "weir.groups.per.partition.max" = "10000", Int("N", 1, INT_MAX),
     "The most groups in one partition of __consumer_offsets; further ones are refused";
     "transaction.state.log.num.partitions" = "50", Int("N", 1, 10_000),

@@ -46,10 +46,6 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         acquisition_lock_timeout_ms: i32::try_from(lock_ms).unwrap_or(i32::MAX),
         ..Default::default()
     };
-    let linger_ms = linger_ms(&asked, shard.node.config.share_linger_ms);
-    if linger_ms > 0 {
-        timer::sleep(Duration::from_millis(linger_ms)).await;
-    }
     match fetch(shard, request, &asked).await {
         Ok(given) => Ok(put(shard, request, response, given)),
         Err((error, why)) => {
@@ -58,18 +54,6 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
             Ok(respond(shard, request.response_to(), &refused))
         }
     }
-}
-
-/// How long records may gather for a member that has had few. One that is behind, or does not want to wait, does not.
-fn linger_ms(asked: &ShareFetchRequest, ms_max: u64) -> u64 {
-    let partitions = asked.topics.iter().flat_map(|topic| &topic.partitions);
-    let records = partitions
-        .flat_map(|partition| &partition.acknowledgement_batches)
-        .map(|batch| batch.last_offset.saturating_sub(batch.first_offset).saturating_add(1))
-        .fold(0, i64::saturating_add);
-    let keeps_up = (1..i64::from(asked.max_records) / 2).contains(&records);
-    let takes = asked.share_session_epoch != ENDS && !asked.is_renew_ack;
-    if keeps_up && takes { ms_max.min(asked.max_wait_ms.max(0) as u64) } else { 0 }
 }
 
 async fn fetch(
@@ -331,27 +315,4 @@ fn put(
     }
     pieces.push(head.slice(from..head.len()));
     Outcome::Respond(pieces)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use wire::messages::ShareFetchPartition;
-
-    #[test]
-    fn only_a_member_that_keeps_up_and_would_wait_lingers() {
-        let of = |last_offset, max_records, max_wait_ms| {
-            let said = AcknowledgementBatch { first_offset: 1, last_offset, ..Default::default() };
-            let acknowledgement_batches = vec![said];
-            let partitions =
-                vec![ShareFetchPartition { partition_index: 0, acknowledgement_batches }];
-            let topics = vec![ShareFetchTopic { topic_id: TopicId::ZERO, partitions }];
-            linger_ms(
-                &ShareFetchRequest { topics, max_records, max_wait_ms, ..Default::default() },
-                3,
-            )
-        };
-        assert_eq!([of(1, 500, 500), of(249, 500, 500), of(1, 500, 2)], [3, 3, 2]);
-        assert_eq!([of(250, 500, 500), of(1, 1, 500), of(1, 500, 0), of(i64::MIN, 9, 9)], [0; 4]);
-    }
 }
