@@ -142,7 +142,8 @@ pub(crate) fn member(group: &str, member_id: &str, metadata: &MemberMetadata) ->
         put_string(out, Some(&metadata.pattern), true);
         out.extend_from_slice(&metadata.rebalance_timeout_ms.to_be_bytes());
         put_string(out, metadata.assignor.as_deref(), true);
-        let Some(classic) = &metadata.classic else { return put_no_tags(out, true) };
+        // Without the tag Apache Kafka takes it for a classic member.
+        let Some(classic) = &metadata.classic else { return put_tag(out, &[0]) };
         // A structure that may be null.
         let mut inside = vec![1];
         inside.extend_from_slice(&classic.session_timeout_ms.to_be_bytes());
@@ -227,7 +228,7 @@ fn read_member(reader: &mut Reader<'_>) -> Result<MemberMetadata, WireError> {
     let rebalance_timeout_ms = reader.i32()?;
     let assignor = reader.string(true)?.map(str::to_owned);
     let mut tagged = tag(reader)?;
-    let is_there = tagged.as_mut().map(Reader::i8).transpose()?.is_some_and(|mark| mark >= 0);
+    let is_there = tagged.as_mut().map(Reader::i8).transpose()?.is_some_and(|mark| mark > 0);
     let classic = match tagged {
         Some(mut inside) if is_there => {
             let session_timeout_ms = inside.i32()?;
@@ -355,5 +356,15 @@ mod tests {
         let key = Key::Current { group: "g".to_owned(), member_id: "m".to_owned() };
         let Value::Current(read) = read_value(&key, old).unwrap() else { panic!() };
         assert_eq!(read.assigned, held_since(&partitions(b'A', &[1]), 5));
+    }
+
+    #[test]
+    fn a_member_that_is_not_classic_is_as_kafka_writes_it() {
+        // From a log of Apache Kafka 4.4.
+        let theirs =
+            b"\0\0\0\0\x08rdkafka\x0b/127.0.0.1\x02\x06mixed\x01\0\x04\x93\xe0\0\x01\0\x01\0";
+        let read = read_member(&mut Reader::new(&theirs[2..])).unwrap();
+        assert_eq!(read.classic, None);
+        assert_eq!(member("g", "m", &read).value.unwrap(), theirs);
     }
 }
