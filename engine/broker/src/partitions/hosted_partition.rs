@@ -688,12 +688,12 @@ impl HostedPartition {
 
     /// Tells `token` once when the HighWatermark moves. One entry a request slot at most.
     pub(crate) fn wait_for_records(&self, token: Token) {
-        Self::wait_among(&mut self.fetch_waiters.borrow_mut(), token);
+        token.wait_among(&mut self.fetch_waiters.borrow_mut());
     }
 
     /// The same for a follower: once there is more that may be copied.
     pub(crate) fn wait_for_written(&self, token: Token) {
-        Self::wait_among(&mut self.replica_waiters.borrow_mut(), token);
+        token.wait_among(&mut self.replica_waiters.borrow_mut());
     }
 
     /// Tells a follower's session once when there is something at `from`, or anything else to learn.
@@ -707,13 +707,6 @@ impl HostedPartition {
             // Either may be the one of a connection that was given up.
             Some(known) => host.tell_news(std::mem::replace(known, follower), self.id),
             None => idle.push(follower),
-        }
-    }
-
-    fn wait_among(waiters: &mut Vec<Token>, token: Token) {
-        match waiters.iter_mut().find(|waiting| waiting.is_same_slot(token)) {
-            Some(waiting) => *waiting = token,
-            None => waiters.push(token),
         }
     }
 

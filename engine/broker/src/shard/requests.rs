@@ -55,9 +55,13 @@ impl Token {
         self.slot
     }
 
-    /// Whether both are uses of one slot: of these only the later one is still awaited.
-    pub(crate) fn is_same_slot(self, other: Self) -> bool {
-        self.shard == other.shard && self.slot == other.slot
+    /// Of the uses of one slot only the latest is awaited. An earlier one may come last: its read of a disk outlasts it.
+    pub(crate) fn wait_among(self, waiters: &mut Vec<Self>) {
+        match waiters.iter_mut().find(|one| (one.shard, one.slot) == (self.shard, self.slot)) {
+            Some(one) if one.generation.wrapping_sub(self.generation) < 1 << 16 => {}
+            Some(one) => *one = self,
+            None => waiters.push(self),
+        }
     }
 }
 
@@ -236,5 +240,14 @@ mod tests {
         let token = open.token;
         drop(open);
         assert!(requests.on_share(token, share(true)).is_some(), "the box comes back");
+    }
+
+    #[test]
+    fn a_request_that_is_gone_does_not_take_the_place_of_one_that_waits() {
+        let requests = Requests::new(0);
+        let [gone, waits] = [0, 1].map(|_| requests.open(0).token);
+        let mut waiters = Vec::new();
+        [gone, waits, gone].into_iter().for_each(|token| token.wait_among(&mut waiters));
+        assert_eq!(waiters, [waits]);
     }
 }

@@ -118,11 +118,7 @@ impl SharedPartition {
 
     /// Tells `token` once when there may be records for somebody. One entry a request slot at most.
     pub(crate) fn wait(&self, token: Token) {
-        let mut waiters = self.waiters.borrow_mut();
-        match waiters.iter_mut().find(|waiting| waiting.is_same_slot(token)) {
-            Some(waiting) => *waiting = token,
-            None => waiters.push(token),
-        }
+        token.wait_among(&mut self.waiters.borrow_mut());
     }
 
     /// Whoever waits.
