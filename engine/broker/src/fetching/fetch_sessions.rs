@@ -94,7 +94,7 @@ struct Session {
     last_used: Nanos,
     /// By topic and partition.
     partitions: Vec<SessionPartition>,
-    /// The partition that is served first: behind the one that was last.
+    /// The partition that is served first: see `Served`.
     first: usize,
     /// Whether each partition of the last request is told, in that request's order.
     told: Vec<bool>,
@@ -152,6 +152,21 @@ fn names_are_short(fetch: &FetchRequest<'_>) -> bool {
 /// Partitions that all sessions hold together.
 fn held(sessions: &BTreeMap<i32, Session>) -> usize {
     sessions.values().map(|session| session.partitions.len()).sum()
+}
+
+/// The first run of partitions that got records in an answer. The next answer begins behind it, not behind the last that got
+/// some: one between may have found no room, and would never be the first.
+#[derive(Default)]
+pub(super) struct Served {
+    pub(super) last: Option<usize>,
+}
+
+impl Served {
+    pub(super) fn note(&mut self, turn: usize, result: &FetchResult) {
+        if result.records_bytes > 0 && self.last.is_none_or(|last| last + 1 == turn) {
+            self.last = Some(turn);
+        }
+    }
 }
 
 /// What a request is to its session.
@@ -253,6 +268,9 @@ impl FetchSessions {
     ) -> i32 {
         let mut sessions = self.sessions.borrow_mut();
         let partitions = fetch.partitions().count();
+        if held(&sessions) + partitions > PARTITIONS_OF_ALL_MAX {
+            sessions.retain(|_, session| clock::now() < session.last_used + KEPT_FOR);
+        }
         let fits =
             partitions <= PARTITIONS_MAX && held(&sessions) + partitions <= PARTITIONS_OF_ALL_MAX;
         if self.slots == 0 || partitions == 0 || !fits || !names_are_short(fetch) {
@@ -307,7 +325,7 @@ impl FetchSessions {
         let count = session.partitions.len();
         let first = session.first.min(count);
         session.told.clear();
-        let mut last_served = None;
+        let mut served = Served::default();
         for (turn, result) in results.enumerate() {
             let Some(known) = session.partitions.get_mut((first + turn) % count.max(1)) else {
                 return false;
@@ -316,19 +334,70 @@ impl FetchSessions {
                 .then_some((result.high_watermark, result.log_start_offset));
             let is_news = !result.may_have_records() || result.records_bytes > 0;
             let told = is_news || now != known.told;
-            if result.records_bytes > 0 {
-                last_served = Some(turn);
-            }
+            served.note(turn, &result);
             known.told = now;
             session.told.push(told);
         }
         if session.told.len() != count {
             return false;
         }
-        if let Some(turn) = last_served {
+        if let Some(turn) = served.last {
             session.first = (first + turn + 1) % count;
         }
         with(&session.told);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime, timer};
+    use wire::fetch::{FetchLimits, put_partitions_request};
+    use wire::primitives::Reader;
+
+    fn with(records_bytes: usize) -> FetchResult {
+        FetchResult { records_bytes, ..FetchResult::refused(ErrorCode::None) }
+    }
+
+    fn create(sessions: &FetchSessions, partitions: usize) -> i32 {
+        let (topic, mut sent) = (TopicRef::Id(TopicId([7; 16])), Vec::new());
+        let ask =
+            |partition| FetchPartition::of_consumer(topic, FetchAsk { partition, offset: 0 }, 9);
+        let limits = FetchLimits {
+            max_wait_ms: 0,
+            min_bytes: 0,
+            max_bytes: 9,
+            partition_max_bytes: 9,
+            read_committed: false,
+        };
+        put_partitions_request(&mut sent, 17, limits, None, (0..partitions as i32).map(ask));
+        let fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
+        sessions.create(&fetch, 17, std::iter::repeat(with(0)))
+    }
+
+    fn with_sessions(body: impl AsyncFnOnce(FetchSessions)) {
+        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        twin.block_on(body(FetchSessions::new(0, 100))).unwrap();
+    }
+
+    #[test]
+    fn a_partition_that_found_no_room_between_two_others_comes_first() {
+        with_sessions(async |sessions| {
+            let id = create(&sessions, 5);
+            assert!(sessions.tell(id, [0, 9, 9, 0, 9].into_iter().map(with), |_| ()));
+            assert_eq!(sessions.sessions.borrow()[&id].first, 3);
+        });
+    }
+
+    #[test]
+    fn large_sessions_that_nobody_uses_make_room() {
+        with_sessions(async |sessions| {
+            while create(&sessions, PARTITIONS_MAX) != 0 {}
+            assert_eq!(create(&sessions, 1), 0);
+            timer::sleep(KEPT_FOR).await;
+            assert_ne!(create(&sessions, 1), 0);
+        });
     }
 }

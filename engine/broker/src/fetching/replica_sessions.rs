@@ -4,7 +4,7 @@
 //! One of which the follower has all, and knows that all is committed, is *idle* from then on: it is left out until the
 //! follower names it, or it tells the session that it has news. A session ends with its connection.
 
-use crate::fetching::fetch_sessions::{PARTITIONS_OF_ALL_MAX, Part};
+use crate::fetching::fetch_sessions::{PARTITIONS_OF_ALL_MAX, Part, Served};
 use crate::shard::requests::Token;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, PartitionIndex, TopicPartition, TopicRef};
@@ -55,7 +55,7 @@ struct Session {
     has_news: bool,
     /// The request, while it waits.
     waiting: Option<Token>,
-    /// The one that got records last: an answer has room for some only, and the next begins behind it.
+    /// An answer has room for some only: the next begins behind this one (`Served`).
     last: Option<TopicPartition>,
     roll_call_at: Nanos,
     /// The metadata at the last roll call.
@@ -223,20 +223,20 @@ impl ReplicaSessions {
         let session = sessions.get_mut(&id).filter(|session| session.read.len() == results.len());
         let Some(session) = session else { return false };
         session.told.clear();
-        for (id, result) in session.read.iter().zip(results) {
+        let mut served = Served::default();
+        for (turn, (id, result)) in session.read.iter().zip(results).enumerate() {
             let Some(known) = session.partitions.get_mut(id) else { return false };
             let now = (result.high_watermark, result.log_start_offset);
             let now = result.may_have_records().then_some(now);
             let has_records = result.records_bytes > 0;
             session.told.push(has_records || now.is_none() || now != known.told);
             known.told = now;
-            if has_records {
-                session.last = Some(*id);
-            }
+            served.note(turn, &result);
             if !is_idle(&known.asked, &result) {
                 session.busy.insert(*id);
             }
         }
+        session.last = served.last.map(|turn| session.read[turn]).or(session.last);
         with(&session.told);
         true
     }
