@@ -141,13 +141,18 @@ impl TransactionCoordinator {
     }
 
     /// Aborts transactions that ran for too long; their producers are fenced. `fresh` makes
-    /// producer ids.
-    pub fn on_time(&mut self, now: Now, mut fresh: impl FnMut() -> ProducerId) {
+    /// producer ids, for those whose epochs have run out: while it has none they wait.
+    pub fn on_time(&mut self, now: Now, mut fresh: impl FnMut() -> Option<ProducerId>) {
+        const AGAIN_MS: u64 = 1000;
         while let Some((at, id)) = self.deadlines.first().cloned() {
             if at > now.ms {
                 break;
             }
-            self.prepare(now, &id, false, true, false, fresh());
+            let producer = self.transactions[&id].producer;
+            match if producer.epoch >= EPOCH_LAST { fresh() } else { Some(producer.id) } {
+                Some(next) => self.prepare(now, &id, false, true, false, next),
+                None => self.arm(&id, Some(now.ms + AGAIN_MS)),
+            }
         }
     }
 
@@ -790,7 +795,7 @@ mod tests {
         let deadline = rig.coordinator.next_deadline().unwrap();
         assert_eq!(deadline, 60_000);
         rig.now = Now { ms: 60_000, unix_ms: 61_000 };
-        rig.coordinator.on_time(rig.now, || ProducerId(9));
+        rig.coordinator.on_time(rig.now, || None);
         rig.settle();
         assert_eq!(rig.coordinator.next_deadline(), None);
         let fenced = Err(ErrorCode::ProducerFenced);
@@ -857,5 +862,21 @@ mod tests {
         assert_eq!((longer_than(&rig, 499), longer_than(&rig, 500)), (1, 0));
         rig.init(Some(producer)).unwrap();
         assert_eq!(began(&rig), None);
+    }
+
+    #[test]
+    fn who_runs_too_long_in_its_last_epoch_waits_for_another_id() {
+        let mut rig = Rig::new();
+        let producer = at(rig.init(None).unwrap(), EPOCH_LAST);
+        rig.coordinator.transactions.values_mut().for_each(|one| one.producer = producer);
+        rig.add(producer).unwrap();
+        for (ms, fresh) in [(60_000, None), (61_000, Some(ProducerId(999)))] {
+            assert_eq!(rig.coordinator.next_deadline(), Some(ms));
+            rig.now.ms = ms;
+            rig.coordinator.on_time(rig.now, || fresh);
+        }
+        rig.settle();
+        rig.complete();
+        assert_eq!(rig.init(None).unwrap().id, ProducerId(999));
     }
 }

@@ -349,7 +349,7 @@ impl Transactions {
                 let mut next = self.next_id;
                 self.coordinator.on_time(now, || {
                     next += 1;
-                    ProducerId(next)
+                    Some(ProducerId(next))
                 });
                 self.next_id = next;
                 self.coordinator.expire(now);

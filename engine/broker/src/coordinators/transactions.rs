@@ -104,8 +104,7 @@ impl Machine for TransactionCoordinator {
     }
 
     fn on_time(&mut self, here: Here<'_>, now: Now) {
-        // It is of use only where epochs have run out.
-        Self::on_time(self, now, || here.take_producer_id().unwrap_or_default());
+        Self::on_time(self, now, || here.take_producer_id().ok());
     }
 
     fn take_effects(&mut self) -> (Records, Self::Effects) {
