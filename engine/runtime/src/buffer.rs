@@ -370,6 +370,12 @@ impl SharedBytes {
         writer.share(0..bytes.len())
     }
 
+    /// Of the memory that is kept as long as these are.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.chunk.capacity
+    }
+
     /// A part of these bytes.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {

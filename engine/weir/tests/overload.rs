@@ -64,6 +64,8 @@ fn assert_bounded(what: &str, grown: u64, connection_bytes: usize) {
 /// How much more memory the broker took, at the most, while this was done.
 fn grown_by(broker: &Broker, body: impl FnOnce()) -> u64 {
     let usage = || runtime::process::usage(broker.child.id()).unwrap();
+    // The peak begins anew: a start that reads journals has had one.
+    std::fs::write(format!("/proc/{}/clear_refs", broker.child.id()), "5").unwrap();
     let before = usage().resident_bytes;
     body();
     usage().resident_peak_bytes - before
@@ -254,4 +256,32 @@ fn large_requests_that_do_not_end_are_bounded_and_small_ones_pass_them() {
     // They go.
     drop(stuck);
     serves_a_large_one(&broker);
+}
+
+#[test]
+fn many_small_reads_of_a_disk_do_not_keep_all_that_was_around_them() {
+    let mut broker = Broker::start(&[]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    for bytes in [1, 10_000, 10_000, 10_000, 900_000] {
+        assert_eq!(client.produce("t", -1, &batch(1, bytes)).unwrap().0, 0);
+    }
+    broker.kill_and_start_again();
+    let mut client = broker.client().patient();
+    let limits = FetchLimits {
+        max_wait_ms: 0,
+        min_bytes: 1,
+        max_bytes: 4 << 20,
+        partition_max_bytes: 100,
+        read_committed: false,
+    };
+    let asks = vec![FetchAsk { partition: 0, offset: 0 }; 10_000];
+    let frame = client.frame(ApiKey::Fetch, 12, |out| {
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks);
+    });
+    let grown = grown_by(&broker, || {
+        client.send(&frame);
+        assert!(client.receive().is_some());
+    });
+    assert_bounded("small reads", grown, 0);
 }

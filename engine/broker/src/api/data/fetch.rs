@@ -35,6 +35,8 @@ use wire::{ApiKey, WireError, header};
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
 /// As long as a fetch waits for which there is no memory to wait in: it keeps others from theirs.
 const SHORT_WAIT_MS: i32 = 500;
+/// What a fetch has read from disks may take so much more memory than twice what it may bring.
+const HELD_BEYOND_BYTES: usize = 1024 * 1024;
 
 /// How a share is to be read.
 #[derive(Clone, Copy)]
@@ -323,6 +325,8 @@ async fn read_with_disk(
     reading: Reading,
     share: &mut FetchShare,
 ) {
+    // A few records keep all that was read to find them.
+    let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
     for (index, asked) in fetch.partitions().enumerate() {
         let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
         let first_piece = share.pieces.len();
@@ -336,14 +340,18 @@ async fn read_with_disk(
         {
             let offset = Offset(asked.fetch_offset);
             if hosted.log.read_cached(offset, bytes_max, below, &mut share.pieces) == Read::Miss
-                && let Err(error) =
-                    hosted.log.read_disk(offset, bytes_max, below, &mut share.pieces).await
+                && may_hold > 0
             {
-                hosted.complain(&format!(
-                    "read at offset {offset} failed: {error}{}",
-                    remedy(&error)
-                ));
-                result = FetchResult::refused(ErrorCode::KafkaStorageError);
+                let read = hosted.log.read_disk(offset, bytes_max, below, &mut share.pieces).await;
+                let held = share.pieces[first_piece..].iter().map(SharedBytes::held_bytes);
+                may_hold = may_hold.saturating_sub(held.sum());
+                if let Err(error) = read {
+                    hosted.complain(&format!(
+                        "read at offset {offset} failed: {error}{}",
+                        remedy(&error)
+                    ));
+                    result = FetchResult::refused(ErrorCode::KafkaStorageError);
+                }
             }
             share.keep_within(first_piece, bytes_max);
         }
@@ -386,8 +394,10 @@ fn begin(
         return (FetchResult::refused(ErrorCode::KafkaStorageError), Offset::ZERO);
     }
     let diverging = copied.and_then(Result::ok).flatten();
-    share.is_news |=
-        copied.is_some() && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
+    // What is read unasked may be for a request that is gone.
+    share.is_news |= copied.is_some()
+        && !reading.again
+        && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
     let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
     let checked = match diverging {
         // It does not know what was aborted.
@@ -396,6 +406,10 @@ fn begin(
         }
         None if hosted.role() == Role::Follows => {
             nearest::check_follower(shard, hosted, from, epoch)
+        }
+        // The leader hears of it only once the files are gone.
+        None if from < hosted.log.log_start() && leader.check_epoch(epoch).is_ok() => {
+            Err(ErrorCode::OffsetOutOfRange)
         }
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
