@@ -157,7 +157,7 @@ fn read_member(reader: &mut Reader<'_>) -> Result<StreamsMemberMetadata, WireErr
 
 fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, WireError> {
     let (epoch, previous_epoch) = (reader.i32()?, reader.i32()?);
-    let state = MemberState::of_code(reader.i8()?);
+    let code = reader.i8()?;
     let mut held = || -> Result<HeldTasks, WireError> {
         let mut held = HeldTasks::new();
         for role in Role::ALL {
@@ -180,6 +180,12 @@ fn read_current(reader: &mut Reader<'_>) -> Result<CurrentAssignment<Work>, Wire
         Ok(held)
     };
     let (assigned, revoking) = (held()?, held()?);
+    // Older versions of this program counted from 0, as consumer groups do.
+    let state = match code {
+        _ if !revoking.is_empty() => MemberState::Unrevoked,
+        0 | 1 => MemberState::Stable,
+        _ => MemberState::Unreleased,
+    };
     Ok(CurrentAssignment { epoch, previous_epoch, state, assigned, revoking })
 }
 
@@ -265,7 +271,8 @@ pub(crate) fn current(
     record(key_bytes(group, &Key::Current(member_id.to_owned())), |out| {
         out.extend_from_slice(&current.epoch.to_be_bytes());
         out.extend_from_slice(&current.previous_epoch.to_be_bytes());
-        out.push(current.state as u8);
+        // Kafka counts the states of these members from 1.
+        out.push(current.state as u8 + 1);
         let parts = [&current.assigned, &current.revoking];
         for (held, role) in parts.into_iter().flat_map(|held| Role::ALL.map(|role| (held, role))) {
             let of_role = || held.iter().filter(|((of, _), _)| *of == role);
@@ -359,7 +366,7 @@ mod tests {
             (
                 current("g", "m", &has),
                 Value::Current(has),
-                "00000007 00000006 01 02 0230 03 00000001 00000002 01 00 09 03 00000004 00000005 \
+                "00000007 00000006 02 02 0230 03 00000001 00000002 01 00 09 03 00000004 00000005 \
                  01 01 01 02 0231 02 00000000 00 01 00",
             ),
             (
