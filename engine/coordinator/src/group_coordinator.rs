@@ -216,17 +216,29 @@ impl GroupCoordinator {
     }
 
     /// The log has been read: members that it tells of have their session from now on.
-    pub fn on_loaded(&mut self, now: Now) {
+    pub fn on_loaded(&mut self, now: Now, topics: &dyn Topics) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
+            let CoordinatorConfig { consumer, share, streams, .. } = &self.config;
+            let ms = |name, unless_set| {
+                topics.set_on_group(&id, name).map_or(unless_set, |ms| ms as u64)
+            };
             match &mut self.groups.get_mut(&id).expect("listed just now").kind {
                 Kind::Classic(group) => group.begin_sessions(now),
                 Kind::Consumer(group) => {
-                    group.on_loaded(now, self.config.consumer.session_timeout_ms);
+                    group.on_loaded(
+                        now,
+                        ms("consumer.session.timeout.ms", consumer.session_timeout_ms),
+                    );
                 }
-                Kind::Share(group) => group.on_loaded(now, self.config.share.session_timeout_ms),
+                Kind::Share(group) => {
+                    group.on_loaded(now, ms("share.session.timeout.ms", share.session_timeout_ms));
+                }
                 Kind::Streams(group) => {
-                    group.on_loaded(now, self.config.streams.session_timeout_ms);
+                    group.on_loaded(
+                        now,
+                        ms("streams.session.timeout.ms", streams.session_timeout_ms),
+                    );
                 }
             }
             self.look_later(&id);
@@ -314,7 +326,8 @@ impl GroupCoordinator {
         };
         let (high, low) = (next(), next());
         format!(
-            "{prefix}-{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
+            // With a longer name before it the id might not fit into the group's record.
+            "{prefix:.1000}-{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}",
             high >> 32,
             high >> 16 & 0xffff,
             high & 0xfff,

@@ -223,7 +223,7 @@ fn read_offset(value: &[u8]) -> Result<OffsetCommitValue, WireError> {
     Ok(value)
 }
 
-fn read_group(value: &[u8]) -> Result<StoredGroup, WireError> {
+pub(crate) fn read_group(value: &[u8]) -> Result<StoredGroup, WireError> {
     let mut reader = Reader::new(value);
     let version = reader.i16()?;
     if !(0..=FLEXIBLE_VERSION).contains(&version) {

@@ -156,7 +156,7 @@ impl Room {
         room.ms = self.ms;
         room.next = 1_000;
         room.log = self.log.clone();
-        room.coordinator.on_loaded(room.now());
+        room.coordinator.on_loaded(room.now(), &topics());
         room
     }
 }
@@ -474,4 +474,18 @@ fn beyond_so_many_groups_nobody_joins_a_new_one() {
     let ticket = room.ask_join(join("", None), 4);
     assert_eq!(room.joined(ticket).error_code, code(ErrorCode::MemberIdRequired));
     assert_eq!(room.coordinator.group_ids().collect::<Vec<_>>(), ["g"]);
+}
+
+#[test]
+fn a_static_member_that_came_back_in_a_rebalance_is_known_to_the_next_coordinator() {
+    let (mut room, instance) = (Room::new(), "i".repeat(i16::MAX as usize));
+    let ticket = room.ask_join(join("", Some(&instance)), 5);
+    let first = room.joined(ticket);
+    room.begin_sync(&first.member_id, first.generation_id, &[]);
+    room.begin_join("");
+    let ticket = room.ask_join(join("", Some(&instance)), 5);
+    let again = room.joined(ticket).member_id;
+    let mut room = room.started_again();
+    let ticket = room.ask_join(join(&again, Some(&instance)), 5);
+    assert_eq!(room.joined(ticket).error_code, 0);
 }

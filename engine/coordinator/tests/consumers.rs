@@ -93,7 +93,7 @@ impl Room {
             let read = read_record(&record.key, record.value.as_deref()).unwrap();
             self.coordinator.replay(read, None);
         }
-        self.coordinator.on_loaded(self.now());
+        self.coordinator.on_loaded(self.now(), &self.topics);
         self.coordinator.on_topics(&self.topics);
         self.take();
     }

@@ -74,7 +74,7 @@ impl Room {
             let read = read_record(&record.key, record.value.as_deref()).unwrap();
             self.coordinator.replay(read, None);
         }
-        self.coordinator.on_loaded(self.now());
+        self.coordinator.on_loaded(self.now(), &self.topics);
         assert_eq!(self.shown(), before);
     }
 

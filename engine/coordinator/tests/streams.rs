@@ -183,7 +183,7 @@ impl Room {
             let read = read_record(&record.key, record.value.as_deref()).unwrap();
             self.coordinator.replay(read, None);
         }
-        self.coordinator.on_loaded(self.now());
+        self.coordinator.on_loaded(self.now(), &self.topics);
         assert_eq!(self.shown(), before);
     }
 
@@ -643,4 +643,49 @@ fn who_changes_its_instance_id_leaves_none_behind() {
     };
     assert_eq!(room.ask(&leaves).error_code, 0);
     assert_eq!(room.ask(&joins("b", "i")).error_code, 0);
+}
+
+#[test]
+fn no_task_moves_cold_because_the_coordinator_began_anew() {
+    let mut room = Room::new();
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|id| Member { tells: true, ..member(id, id) });
+    (0..4).for_each(|_| drop(room.beat(&mut a, true)));
+    room.beat(&mut b, true);
+    room.restart();
+    room.beat(&mut c, true);
+    room.beat(&mut a, true);
+    assert_eq!(a.told.iter().filter(|(role, id, _)| *role == 0 && id == "1").count(), 4);
+}
+
+/// No topics, and groups whose sessions are long.
+struct LongSessions;
+
+impl coordinator::Topics for LongSessions {
+    fn find(&self, _: &str) -> Option<(TopicId, i32)> {
+        None
+    }
+
+    fn name_of(&self, _: TopicId) -> Option<&str> {
+        None
+    }
+
+    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
+        Box::new(std::iter::empty())
+    }
+
+    fn set_on_group(&self, _: &str, setting: &str) -> Option<i64> {
+        (setting == "streams.session.timeout.ms").then_some(300_000)
+    }
+}
+
+#[test]
+fn sessions_that_begin_with_a_coordinator_are_as_long_as_their_group_says() {
+    let mut room = Room::new();
+    room.beat(&mut member("a", "a"), true);
+    room.coordinator.on_loaded(room.now(), &LongSessions);
+    for (ms, members) in [(299_000, 1), (301_000, 0)] {
+        room.ms = ms;
+        room.coordinator.on_time(room.now(), &room.topics);
+        assert_eq!(room.shown().members.len(), members);
+    }
 }

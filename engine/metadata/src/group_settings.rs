@@ -241,7 +241,7 @@ pub fn number(on_group: &SettingValues, on_broker: &SettingValues, name: &str) -
 /// # Errors
 /// They contradict each other; one line.
 pub fn check_together(on_group: &SettingValues, on_broker: &SettingValues) -> Result<(), String> {
-    for protocol in ["consumer", "share"] {
+    for protocol in ["consumer", "share", "streams"] {
         let [interval, session] = ["heartbeat.interval.ms", "session.timeout.ms"]
             .map(|name| format!("{protocol}.{name}"));
         let [interval_ms, session_ms] =

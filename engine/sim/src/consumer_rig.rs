@@ -404,7 +404,7 @@ impl Rig {
             let read = read_record(&record.key, record.value.as_deref());
             coordinator.replay(read.expect("it wrote it itself"), None);
         }
-        coordinator.on_loaded(self.time());
+        coordinator.on_loaded(self.time(), &self.topics());
         coordinator.on_topics(&self.topics());
         self.coordinator = coordinator;
         self.take_effects(None);

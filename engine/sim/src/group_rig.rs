@@ -440,7 +440,7 @@ impl Rig {
             let read = read_record(&record.key, record.value.as_deref());
             coordinator.replay(read.expect("it wrote it itself"), None);
         }
-        coordinator.on_loaded(self.time());
+        coordinator.on_loaded(self.time(), &topics());
         self.coordinator = coordinator;
         for member in 0..self.members.len() {
             self.lose_connection(member);

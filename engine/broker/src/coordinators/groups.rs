@@ -47,8 +47,8 @@ impl Machine for GroupCoordinator {
         Self::on_marker(self, marker.producer.id, marker.commit);
     }
 
-    fn on_loaded(&mut self, now: Now) {
-        Self::on_loaded(self, now);
+    fn on_loaded(&mut self, here: Here<'_>, now: Now) {
+        Self::on_loaded(self, now, &here.topics());
     }
 
     fn count(&self) -> usize {

@@ -37,7 +37,7 @@ impl Machine for ShareStates {
 
     fn on_marker(&mut self, _: Marker) {}
 
-    fn on_loaded(&mut self, _: Now) {}
+    fn on_loaded(&mut self, _: Here<'_>, _: Now) {}
 
     fn count(&self) -> usize {
         Self::count(self)

@@ -64,7 +64,7 @@ pub(crate) trait Machine: Sized + 'static {
     ) -> Result<(), WireError>;
     /// Takes in a marker.
     fn on_marker(&mut self, marker: Marker);
-    fn on_loaded(&mut self, now: Now);
+    fn on_loaded(&mut self, here: Here<'_>, now: Now);
     /// How many it holds.
     fn count(&self) -> usize;
     fn next_deadline(&self) -> Option<u64>;
@@ -475,7 +475,7 @@ impl<M: Machine> StateLog<M> {
                         clock::now().since(began) / 1_000_000
                     );
                 }
-                machine.on_loaded(now());
+                machine.on_loaded(Here(shard), now());
                 *self.machine.borrow_mut() = machine;
                 self.state.set(Loading::Loaded);
                 self.changed.notify();

@@ -91,7 +91,7 @@ impl Machine for TransactionCoordinator {
 
     fn on_marker(&mut self, _: Marker) {}
 
-    fn on_loaded(&mut self, now: Now) {
+    fn on_loaded(&mut self, _: Here<'_>, now: Now) {
         Self::on_loaded(self, now);
     }
 

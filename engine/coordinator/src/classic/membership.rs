@@ -281,6 +281,7 @@ impl GroupCoordinator {
         if !goes_on {
             let member = group.members.get_mut(new_id).expect("inserted above");
             member.awaiting_join = Some(ticket);
+            self.store_renamed(id, old_id, new_id);
             self.prepare_rebalance(now, id);
             return;
         }

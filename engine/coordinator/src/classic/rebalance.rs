@@ -4,7 +4,7 @@
 use super::group::{GroupState, InitialDelay, Member, Rebalance};
 use super::refusals::{join_refused, sync_refused};
 use crate::group_coordinator::{Answer, GroupCoordinator};
-use crate::records::group_record;
+use crate::records::{group_record, group_value, read_group};
 use crate::step::{Now, Ticket, Topics};
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -203,6 +203,22 @@ impl GroupCoordinator {
         let group = self.classic_mut(id);
         let value = group.value();
         group.stored = Some(value.clone());
+        self.effects.records.push(group_record(id, Some(value)));
+    }
+
+    /// Writes down the group as it was written last, with a static member's new id. Else whoever reads the log before the
+    /// rebalance is over would fence that member, which ends its client.
+    pub(super) fn store_renamed(&mut self, id: &str, old_id: &str, new_id: &str) {
+        let group = self.classic_mut(id);
+        let Some(Ok(mut stored)) = group.stored.as_deref().map(read_group) else { return };
+        let Some(member) = stored.members.iter_mut().find(|one| one.member_id == old_id) else {
+            return;
+        };
+        new_id.clone_into(&mut member.member_id);
+        if stored.leader.as_deref() == Some(old_id) {
+            stored.leader = Some(new_id.to_owned());
+        }
+        let value = group.stored.insert(group_value(&stored)).clone();
         self.effects.records.push(group_record(id, Some(value)));
     }
 

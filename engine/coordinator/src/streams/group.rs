@@ -190,7 +190,10 @@ impl StreamsGroup {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.note_holdings(&member_id, true);
         }
-        for member in self.members.values_mut() {
+        for (id, member) in &mut self.members {
+            // Else the tasks that wait for its copies would come to it cold.
+            let warms_up = |tasks: &Tasks| tasks.keys().any(|(role, _)| *role == Role::Warmup);
+            member.progress.is_told = self.target.get(id).is_some_and(warms_up);
             member.expires_at = now.ms + session_timeout_ms;
             member.await_step(now);
         }

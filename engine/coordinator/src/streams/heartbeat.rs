@@ -158,7 +158,7 @@ impl StreamsGroup {
         let (Who::Member(known) | Who::New(known) | Who::Replaces { old: known, .. }) = &who;
         let before = self.members.get(known).map(|m| m.metadata.clone()).unwrap_or_default();
         let metadata = before.updated(asked, client);
-        if !self.has_place_for(known, &metadata) {
+        if metadata != before && !self.has_place_for(known, &metadata) {
             let why = "its members say more of themselves than a group may hold";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
