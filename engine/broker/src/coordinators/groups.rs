@@ -157,7 +157,7 @@ impl GroupLog {
         let ticket = Ticket(place.id().0);
         self.step(shard, |here, coordinator, now| step(here, coordinator, now, ticket))?;
         let (answer, written) = place.await?;
-        self.until_durable(written).await?;
+        self.until_answerable(shard, written).await?;
         Ok(answer)
     }
 }

@@ -31,6 +31,8 @@ use wire::WireError;
 const BATCH_BYTES: usize = 256 * 1024;
 /// A log that could not be read is tried again after so long.
 const RETRY: Duration = Duration::from_secs(5);
+/// Kafka's `offsets.commit.timeout.ms`.
+const COMMITS_WITHIN: Duration = Duration::from_secs(5);
 
 /// What a step wants appended.
 #[derive(Default)]
@@ -313,8 +315,19 @@ impl<M: Machine> StateLog<M> {
     ) -> Result<T, ErrorCode> {
         self.until_loaded(shard).await?;
         let (value, written) = self.step(shard, step)?;
-        self.until_durable(written).await?;
+        self.until_answerable(shard, written).await?;
         Ok(value)
+    }
+
+    /// As `until_durable`, for whom a client waits: with too few replicas in sync nothing is committed.
+    pub(crate) async fn until_answerable(
+        &self,
+        shard: &Shard,
+        written: Written,
+    ) -> Result<(), ErrorCode> {
+        let late_at = shard.image().has_peers().then(|| clock::now() + COMMITS_WITHIN);
+        let durable = timer::before(late_at, self.until_durable(written)).await;
+        durable.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
     }
 
     pub(crate) async fn until_durable(&self, written: Written) -> Result<(), ErrorCode> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::leaders::{GROUP_KEY, TRANSACTION_KEY, in_transaction};
-use crate::peer::one_record;
+use crate::peer::{Peer, one_record};
 use model::{ErrorCode, Producer, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;
@@ -27,6 +27,10 @@ impl Run {
     fn model(&self) -> std::cell::RefMut<'_, Controller> {
         let Controllers::Model(node) = &self.controllers else { panic!("they are their own") };
         node.controller.borrow_mut()
+    }
+
+    fn peer_of(&self, broker: i32) -> Peer {
+        Peer::at(&self.shared, (address_of(broker), 9092).into())
     }
 
     /// Runs a client to its end; `meanwhile` is done once it has begun.
@@ -112,7 +116,7 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
     });
     let coordinator = (1..=3).find(|id| address_of(*id) == at).unwrap();
     let (away, asked) = (run.members[coordinator as usize - 1].machine, coordinator % 3 + 1);
-    let mut peer = crate::peer::Peer::at(&run.shared, (address_of(asked), 9092).into());
+    let mut peer = run.peer_of(asked);
     run.world.pause(away, Duration::from_millis(100));
     let to_all = async move |_| {
         let batch = in_transaction(producer, 0, 1);
@@ -528,4 +532,20 @@ fn metadata_comes_soon_after_the_controller_has_lost_power() {
     assert!(run.model().create("new", 1, 3, 2));
     run.world.run_for(Duration::from_secs(2));
     assert!(run.visit(async |mut leaders| leaders.of("new", 0).await.is_some()));
+}
+
+#[test]
+fn a_coordinator_with_too_few_in_sync_says_so() {
+    let mut run = calm();
+    assert!(run.model().create("__consumer_offsets", 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(100));
+    (1..3).for_each(|number| run.world.kill(run.members[number].machine));
+    let mut peer = run.peer_of(1);
+    let told = run.visit(async move |_| {
+        assert_eq!(peer.commit(("g", "", -1), (WIDE, 0), 5, 8).await, None);
+        let beat = HeartbeatRequest { group_id: "g".to_owned(), ..Default::default() };
+        assert!(peer.send(ApiKey::Heartbeat, 0, |out| beat.encode(out, 0)).await);
+        peer.receive(Duration::from_secs(6), ApiKey::Heartbeat, 0, peer.last_number()).await
+    });
+    assert!(told.unwrap().ends_with(&ErrorCode::CoordinatorNotAvailable.code().to_be_bytes()));
 }
