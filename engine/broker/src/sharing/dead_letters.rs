@@ -108,7 +108,13 @@ async fn queue_of(
             settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         };
         // Another partition's letters may have made it meanwhile: only what is there then counts.
-        crate::metadata::topics::create(owner, vec![topic]).await;
+        for tries in 1..=TRIES {
+            crate::metadata::topics::create(owner, vec![topic.clone()]).await;
+            if tries == TRIES || owner.image().topic(&name).is_some() {
+                break;
+            }
+            timer::sleep(FIRST_REST * (1 << (tries - 1))).await;
+        }
     }
     let image = owner.image();
     let topic = image.topic(&name).ok_or_else(|| format!("topic {name} could not be made"))?;
