@@ -176,6 +176,21 @@ impl<'a> Partitions<'a> {
         self.0.call(self.0.owner_of(id), on_owner).await
     }
 
+    /// Looks at a partition that is here, also if it only follows.
+    ///
+    /// # Errors
+    /// Why it is not there.
+    pub(crate) async fn look_at_replica<T: Send + 'static>(
+        self,
+        id: TopicPartition,
+        look: fn(&HostedPartition) -> T,
+    ) -> Result<T, ErrorCode> {
+        let on_owner = async move |owner: Rc<Shard>| {
+            owner.replica(id).map(|hosted| look(&hosted)).ok_or_else(|| owner.why_absent(id))
+        };
+        self.0.call(self.0.owner_of(id), on_owner).await
+    }
+
     /// Where a partition ends for consumers, whoever leads it.
     ///
     /// # Errors

@@ -549,3 +549,17 @@ fn a_coordinator_with_too_few_in_sync_says_so() {
     });
     assert!(told.unwrap().ends_with(&ErrorCode::CoordinatorNotAvailable.code().to_be_bytes()));
 }
+
+#[test]
+fn a_follower_tells_of_its_producers() {
+    let mut run = calm();
+    let mut follower = run.peer_of(2);
+    let told: DescribeProducersResponse = run.visit(async move |mut leaders| {
+        let producer = producer_of(&mut leaders, "t").await;
+        assert!(leaders.send_in("t", producer, 0, (WIDE, 0), 0).await.1);
+        let mut request = DescribeProducersRequest { topics: vec![Default::default()] };
+        (request.topics[0].name, request.topics[0].partition_indexes) = (WIDE.to_owned(), vec![0]);
+        follower.ask(&request, 0).await.unwrap()
+    });
+    assert_eq!(told.topics[0].partitions[0].active_producers.len(), 1);
+}

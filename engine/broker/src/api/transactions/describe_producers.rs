@@ -32,9 +32,7 @@ pub(crate) async fn handle(
             let found = match known {
                 _ if !ids::topic_name_is_valid(&name) => Err(ErrorCode::InvalidTopicException),
                 _ if may.is_err() => Err(may.unwrap_err()),
-                Some(id) => {
-                    partitions_of.at(id, |hosted, _| async move { Ok(look(&hosted)) }).await
-                }
+                Some(id) => partitions_of.look_at_replica(id, look).await,
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
             let producers = found.as_ref().map_or(0, Vec::len);
