@@ -228,4 +228,23 @@ mod tests {
         *damaged.last_mut().unwrap() ^= 1;
         assert!(log.append(&damaged).is_err());
     }
+
+    #[test]
+    fn a_snapshot_that_is_cut_short_anywhere_changes_nothing() {
+        let control = |kind, base| {
+            let mut builder = BatchBuilder::default();
+            builder.begin(0);
+            builder.set_control();
+            builder.push(0, Some(&[0, 0, 0, kind]), Some(&[0; 3]), &[]);
+            placed(builder.finish(Compression::None), base, 1)
+        };
+        let whole = [control(3, 0), batch(1, 1, &["a"]), control(4, 2)].concat();
+        let mut log = MetadataLog::default();
+        for bytes in 0..whole.len() {
+            assert!(log.load(&whole[..bytes], 9, 1).unwrap_err().contains("cut short"));
+            assert_eq!((log.applied(), log.cluster().topics.len()), (0, 0));
+        }
+        log.load(&whole, 9, 1).unwrap();
+        assert_eq!((log.applied(), log.cluster().topics.len()), (9, 1));
+    }
 }

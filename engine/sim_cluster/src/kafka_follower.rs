@@ -27,7 +27,7 @@ const TOPIC: &str = "followed";
 const VERSION: i16 = 17;
 /// `replica.fetch.backoff.ms`.
 const BACK_OFF: Duration = Duration::from_secs(1);
-const LIMITS: FetchLimits = FetchLimits {
+pub(crate) const LIMITS: FetchLimits = FetchLimits {
     max_wait_ms: 100,
     min_bytes: 1,
     max_bytes: 1 << 20,

@@ -66,6 +66,8 @@ struct Run {
     has_moves: bool,
     brokers: i32,
     wear: Wear,
+    /// In the place of the usual ones, for brokers that start from now on.
+    settings: Vec<(&'static str, String)>,
 }
 
 /// What befalls the machines of a run beside `Run::trouble`.
@@ -170,6 +172,7 @@ impl Run {
             shared,
             brokers,
             wear,
+            settings: Vec::new(),
             world,
             random,
             controllers,
@@ -235,7 +238,8 @@ impl Run {
             ("auto.create.topics.enable", "false".to_owned()),
             ("replica.selector.class", selector.to_owned()),
         ];
-        let pairs = settings.map(|(name, value)| (name.to_owned(), value));
+        let settings = BTreeMap::from_iter(settings.into_iter().chain(self.settings.clone()));
+        let pairs = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
         config.journal_bytes = 512 * 1024;
         let disks_fail = self.wear == Wear::Refusals;

@@ -6,7 +6,7 @@ use crate::peer::{Peer, one_record};
 use model::{ErrorCode, Producer, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;
-use wire::{ApiKey, produce};
+use wire::{ApiKey, fetch, produce};
 
 /// The partition of this number is led by the broker of the next, at first.
 const WIDE: &str = TOPICS[0].0;
@@ -562,4 +562,68 @@ fn a_follower_tells_of_its_producers() {
         follower.ask(&request, 0).await.unwrap()
     });
     assert_eq!(told.topics[0].partitions[0].active_producers.len(), 1);
+}
+
+/// What a leader says to the second broker, which has nothing of a partition; `None`: it hangs up.
+async fn fetch_as_follower(peer: &mut Peer, topic: TopicId) -> Option<ErrorCode> {
+    const VERSION: i16 = 15;
+    let from = fetch::FetchAsk { partition: 0, offset: 0 };
+    let asked = [fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100)].into_iter();
+    let who = fetch::Replica { id: 2, epoch: -1, session_id: 0, session_epoch: -1, forgotten: &[] };
+    let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
+    let put = |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(who), asked);
+    let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
+    let (_, body) = read_response_header(&frame, ApiKey::Fetch, VERSION).unwrap();
+    let mut error = None;
+    fetch::read_response(body, VERSION, |part| error = Some(part.error)).unwrap();
+    error
+}
+
+#[test]
+fn who_poses_as_a_follower_where_clients_come_is_sent_away() {
+    let (mut run, at) = (calm(), address_of(1));
+    run.settings = vec![
+        ("listeners", format!("PLAINTEXT://{at}:9092,CLIENTS://{at}:9094")),
+        ("listener.security.protocol.map", "CLIENTS:PLAINTEXT".to_owned()),
+    ];
+    run.restart_with(1, |_| ());
+    for (port, is_answered) in [(9092, true), (9094, false)] {
+        let mut peer = Peer::at(&run.shared, (at, port).into());
+        let told = run.visit(async move |_| {
+            peer.ask::<_, ApiVersionsResponse>(&ApiVersionsRequest::default(), 0).await.unwrap();
+            fetch_as_follower(&mut peer, TopicId::from_random([1; 16])).await
+        });
+        assert_eq!(told.is_some(), is_answered);
+    }
+}
+
+#[test]
+fn a_late_fetch_gets_nothing_of_a_topic_that_was_made_again() {
+    let (mut run, old) = (calm(), TopicId::from_random([1; 16]));
+    run.model().delete(old);
+    assert!(run.model().create(WIDE, 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(100));
+    let mut peer = run.peer_of(1);
+    let told = run.visit(async move |_| fetch_as_follower(&mut peer, old).await);
+    assert_eq!(told, Some(ErrorCode::UnknownTopicId));
+}
+
+#[test]
+fn a_late_answer_of_who_led_before_is_not_taken() {
+    let mut run = calm();
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());
+    let [old, new, follower] = [0, 1, 2].map(|number| run.members[number].machine);
+    let slow = Duration::from_millis(60);
+    run.world.run_for(slow);
+    // Its next fetch is there before its answers are slow; nobody else has it cut off what it takes.
+    run.world.set_link(old, follower, Link { delay: (slow, slow * 2), ..Link::default() });
+    run.world.cut_link(new, follower, true);
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(1)).await.unwrap());
+    run.elect_others();
+    run.world.run_for(slow * 3);
+    let mut peer = run.peer_of(3);
+    let all = DescribeLogDirsRequest { topics: None };
+    let told: DescribeLogDirsResponse = run.visit(async move |_| peer.ask(&all, 2).await.unwrap());
+    let partitions = told.results[0].topics.iter().flat_map(|topic| &topic.partitions);
+    assert_eq!(partitions.map(|one| one.partition_size).sum::<i64>(), one_record(0).len() as i64);
 }

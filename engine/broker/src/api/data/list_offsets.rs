@@ -32,25 +32,24 @@ pub(crate) async fn handle(
     let asked = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
     let read_committed = asked.isolation_level == READ_COMMITTED;
-    let is_replica = asked.replica_id >= 0 && held.is_for_brokers(request);
+    let rights = held.rights(request);
+    let may_copy =
+        || held.is_for_brokers(request) && rights.cluster(Operation::ClusterAction).is_ok();
+    let is_replica = asked.replica_id >= 0 && may_copy();
     // Topics by number: a name may be long, and is not kept for each of its partitions.
     let numbers: Vec<usize> = {
         let mut known: BTreeMap<&str, usize> = BTreeMap::new();
-        asked
-            .topics
-            .iter()
-            .map(|topic| {
-                let next = known.len();
-                *known.entry(&topic.name).or_insert(next)
-            })
-            .collect()
+        let numbers = asked.topics.iter().map(|topic| {
+            let next = known.len();
+            *known.entry(&topic.name).or_insert(next)
+        });
+        numbers.collect()
     };
     let named = asked.topics.iter().zip(&numbers).flat_map(|(topic, number)| {
         topic.partitions.iter().map(|asked| (*number, asked.partition_index))
     });
     let (repeated, mut told) = (repeated(named).await, BTreeSet::new());
     let mut topics = Vec::new();
-    let rights = held.rights(request);
     for (topic, number) in asked.topics.into_iter().zip(numbers) {
         if let Err(error) = rights.topic(Operation::Describe, &topic.name) {
             topics.push(topic_refused(topic, error));
