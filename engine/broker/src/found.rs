@@ -8,15 +8,24 @@ use storage::LeftTails;
 use storage::directory::data_dirs::{Found, FoundDir};
 use storage::directory::notes::{self, COPY_OF, MEMBER_OF};
 
+/// Whose the data directories are.
+#[derive(Default)]
+pub(crate) struct Owner {
+    /// The cluster that they belong to.
+    pub(crate) member_of: Option<String>,
+    /// They have topics that a cluster is to begin with.
+    pub(crate) brings: bool,
+}
+
 /// A copy takes no writes, and what took some is no copy; what a cluster's controllers decide on is nobody's own: none
 /// becomes another by a forgotten setting.
 ///
-/// Whether it brings its topics into a cluster that begins with it, by its controller `at` that address.
+/// Its controller, if it has one, is `at` that address.
 pub(crate) async fn check_owner(
     config: &Config,
     found: &Found,
     at: Option<&Endpoint>,
-) -> Result<bool, String> {
+) -> Result<Owner, String> {
     let dirs: Vec<&Path> = found.dirs.iter().map(|found| found.dir.path()).collect();
     let noted = async |note| notes::noted(&dirs, note).await.map_err(|error| error.to_string());
     let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
@@ -46,7 +55,7 @@ pub(crate) async fn check_owner(
             "{first} has topics of its own, and cannot become a copy of {} (weir.shadow.of): give an empty directory",
             shadow.servers
         )),
-        _ => Ok(config.member.is_some() && has_own),
+        _ => Ok(Owner { member_of, brings: config.member.is_some() && has_own }),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::config::{Config, TailShared};
 use crate::coordinators::registry::{self, FOLLOWERS};
 use crate::copying::committed;
 use crate::copying::throttle::Throttles;
-use crate::found::{check_owner, tell_found, tell_left};
+use crate::found::{Owner, check_owner, tell_found, tell_left};
 use crate::network::connection;
 use crate::network::listeners::{Endpoint, ListenerSetting};
 use crate::network::memory::HeldAnswer;
@@ -162,7 +162,8 @@ async fn serve_controller(
 ) -> Result<(), String> {
     let (listener, at) = bind_controller(config).await?.expect("it is one");
     let address = listener.local_address().map_err(|error| error.to_string())?;
-    let beside = Beside::start(config, listener, at, beside::fresh_cluster_id(), false)?;
+    let beside =
+        Beside::start(config, listener, at, beside::fresh_cluster_id(), &Owner::default())?;
     info!("controller {} listens on {address}", config.node_id);
     ready(&[address], None);
     let handle = beside.handle();
@@ -190,7 +191,7 @@ fn start_controller(
     config: &mut Config,
     bound: Option<(Listener, Endpoint)>,
     own_cluster_id: &str,
-    brings: bool,
+    owner: &Owner,
 ) -> Result<Option<Beside>, String> {
     let Some((listener, at)) = bound else { return Ok(None) };
     if let Some(member) = &mut config.member {
@@ -199,7 +200,7 @@ fn start_controller(
             others.split(',').filter(|other| !other.is_empty() && **other != at.to_string());
         member.controllers = others.chain([&*at.to_string()]).collect::<Vec<_>>().join(",");
     }
-    Beside::start(config, listener, at, own_cluster_id.to_owned(), brings).map(Some)
+    Beside::start(config, listener, at, own_cluster_id.to_owned(), owner).map(Some)
 }
 
 async fn serve_started(
@@ -654,7 +655,7 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     let mut found =
         find(&config.data_dirs, config.node_id).await.map_err(|error| error.to_string())?;
     tell_found(&found);
-    let brings = check_owner(&config, &found, controller.as_ref().map(|(_, at)| at)).await?;
+    let owner = check_owner(&config, &found, controller.as_ref().map(|(_, at)| at)).await?;
     let store = found.catalog_store();
     let catalog = std::mem::take(&mut found.catalog);
     let (found_dirs, mut recovery) = found.split();
@@ -670,13 +671,13 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     let memory_dir = tell_memory(&data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
     let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
-    let beside = start_controller(&mut config, controller, &own_cluster_id, brings)?;
+    let beside = start_controller(&mut config, controller, &own_cluster_id, &owner)?;
     let served = config.listeners.iter().zip(&addresses);
     let node = Node {
         controller: beside.as_ref().map(Beside::handle),
         listeners: served.map(|(setting, ports)| served_at(setting, ports)).collect(),
         own_cluster_id,
-        member_of: OnceLock::new(),
+        member_of: owner.member_of.map_or_else(OnceLock::new, OnceLock::from),
         broker_epoch: AtomicI64::new(-1),
         heard_at_ns: 0.into(),
         metadata_end: AtomicI64::default(),
@@ -697,7 +698,7 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
         peers: Peers::new(config.connections_per_ip_max, config.connections_per_s_max),
         config,
     };
-    let (node, recovery) = (node.into(), recovery.into());
+    let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
     Ok(Started { node, dirs, catalog, store, listeners, metrics, recovery, beside, brings })
 }
 

@@ -3,6 +3,7 @@
 //! The node with the lowest id gives the cluster its id, and only once everybody was there. So no two clusters begin where
 //! one was meant. Whoever comes later has the log, and votes once that says so.
 
+use crate::files::LOG_DIR;
 use crate::kept;
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, keys};
@@ -47,6 +48,7 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     let voter = Voter::new(settings, voters, kept, node.synced.get(), now_ms(), random::seed());
     node.voter.replace(Some(voter));
     node.log_changed();
+    warn_if_it_names_nobody(node);
     Ok(())
 }
 
@@ -92,7 +94,7 @@ async fn ask(node: &Node, server: &str) -> Result<Found, String> {
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.
 async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
     if node.settings.servers.is_empty() {
-        return Ok(Some((node.settings.new_cluster_id.clone(), vec![node.me()])));
+        return begin(node, vec![node.me()]).map(Some);
     }
     let mut tell_at = now_ms() + TELL_EVERY_MS;
     while !node.is_stopping() {
@@ -154,7 +156,31 @@ fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>
         ));
     }
     let is_first = ids[0] == me.id;
-    Ok(is_first.then(|| (node.settings.new_cluster_id.clone(), voters)))
+    is_first.then(|| begin(node, voters)).transpose()
+}
+
+/// A new cluster, of these voters.
+fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), String> {
+    let Some(before) = &node.settings.member_of else {
+        return Ok((node.settings.new_cluster_id.clone(), voters));
+    };
+    Err(format!(
+        "log.dirs has records of cluster {before}, and neither {} nor another controller has its metadata: bring back \
+         {LOG_DIR} there (metadata.log.dir), or name a controller that has it (controller.quorum.bootstrap.servers); \
+         nothing was changed",
+        node.settings.dir.display()
+    ))
+}
+
+/// A controller that names no other one begins a second cluster once its disk is replaced.
+fn warn_if_it_names_nobody(node: &Node) {
+    let own = node.me().address();
+    if node.voters().1.len() > 1 && node.settings.servers.iter().all(|server| *server == own) {
+        node.warn(
+            "controller.quorum.bootstrap.servers names none of the other controllers: name all of them, or with a new disk \
+             this node begins a cluster of its own",
+        );
+    }
 }
 
 /// Keeps who this node is, before anything follows from it.

@@ -47,6 +47,9 @@ pub struct Settings {
     pub joins: bool,
     /// The id of a cluster that begins with this node.
     pub new_cluster_id: String,
+    /// The cluster whose records a broker beside it has. No other one may begin with this node: that would know none of
+    /// them, and have them removed.
+    pub member_of: Option<String>,
     /// Whether a cluster that begins with this node has something from its first record on, which `Handle::bring` tells.
     pub brings: bool,
     /// See `consensus::Settings`.

@@ -1,6 +1,7 @@
 //! The controller that runs in this process, on a thread of its own: it waits for no record, and no record for it.
 
 use crate::config::{Config, ControllerHere};
+use crate::found::Owner;
 use crate::network::listeners::Endpoint;
 use crate::observe::logging::{info, line, warning_of};
 use quorum::{Handle, Settings};
@@ -25,6 +26,7 @@ fn settings(
     here: &ControllerHere,
     at: Endpoint,
     new_cluster_id: String,
+    owner: &Owner,
 ) -> Settings {
     Settings {
         node_id: config.node_id.0,
@@ -36,7 +38,8 @@ fn settings(
         ids: here.ids.clone(),
         joins: here.joins,
         new_cluster_id,
-        brings: false,
+        member_of: owner.member_of.clone(),
+        brings: owner.brings,
         election_timeout_ms: here.election_timeout_ms,
         fetch_timeout_ms: here.fetch_timeout_ms,
         snapshot_after_bytes: here.snapshot_after_bytes,
@@ -57,7 +60,7 @@ fn settings(
 }
 
 impl Beside {
-    /// Starts it. Others are told that it is at `at`. `brings`: see `quorum::Settings`.
+    /// Starts it. Others are told that it is at `at`.
     ///
     /// # Errors
     /// There is no room for a thread.
@@ -66,10 +69,10 @@ impl Beside {
         listener: Listener,
         at: Endpoint,
         new_cluster_id: String,
-        brings: bool,
+        owner: &Owner,
     ) -> Result<Self, String> {
         let here = config.controller.as_ref().expect("only started where it is set");
-        let settings = Settings { brings, ..settings(config, here, at, new_cluster_id) };
+        let settings = settings(config, here, at, new_cluster_id, owner);
         let handle = Arc::new(Handle::default());
         let its = Arc::clone(&handle);
         let run = move || quorum::run(settings, listener, its);

@@ -69,7 +69,8 @@ pub(super) fn forget(shard: &Shard) {
     *shard.membership.controller.borrow_mut() = None;
 }
 
-/// The address of the active controller, and the cluster's id.
+/// The address of the active controller, and the cluster's id. Of another cluster than its own this broker hears only if
+/// every controller that it knows is of that one: a node whose disk was replaced may have begun a new one.
 ///
 /// # Errors
 /// As `open`.
@@ -82,15 +83,27 @@ pub(super) async fn find(shard: &Shard) -> Result<(String, String), String> {
     let mut last = String::new();
     // One that is away must not keep the others from being asked; one that is far away needs longer.
     for patience in [ANSWER_SOON, ANSWER_WITHIN] {
+        let mut strangers = 0;
         for server in &servers {
             match within(patience, ask(shard, server)).await {
-                Some(Ok(found)) => return Ok(found),
+                Some(Ok(found)) => {
+                    strangers += 1;
+                    if is_own(shard, &found.1) || strangers == servers.len() {
+                        return Ok(found);
+                    }
+                    last = format!("{server} is of another cluster, {}", found.1);
+                }
                 Some(Err(why)) => last = why,
                 None => last = format!("{server} does not answer within {patience:?}"),
             }
         }
     }
     Err(last)
+}
+
+/// Whether this broker is of that cluster, or of none yet.
+fn is_own(shard: &Shard, cluster_id: &str) -> bool {
+    shard.node.member_of.get().is_none_or(|own| own == cluster_id)
 }
 
 async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
@@ -113,7 +126,9 @@ async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
     let active = told.brokers.iter().find(|node| node.broker_id == told.controller_id);
     let active = active.ok_or_else(|| format!("{server} knows of no active controller"))?;
     let address = |node: &DescribeClusterBroker| format!("{}:{}", node.host, node.port);
-    let all = told.brokers.iter().map(address).collect();
-    *shard.membership.controllers.borrow_mut() = Arc::new(all);
+    if is_own(shard, &told.cluster_id) {
+        let all = told.brokers.iter().map(address).collect();
+        *shard.membership.controllers.borrow_mut() = Arc::new(all);
+    }
     Ok((address(active), told.cluster_id))
 }

@@ -627,3 +627,41 @@ fn a_late_answer_of_who_led_before_is_not_taken() {
     let partitions = told.results[0].topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|one| one.partition_size).sum::<i64>(), one_record(0).len() as i64);
 }
+
+#[test]
+fn no_cluster_begins_over_the_records_of_one_whose_metadata_is_away() {
+    let mut run = calmed(Run::new(0, true));
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    let before = run.read_all();
+    let start_all = |run: &mut Run| {
+        (0..3).for_each(|number| run.world.kill(run.members[number].machine));
+        (1..=3).for_each(|broker| run.start(broker));
+        run.world.run_for(Duration::from_secs(3));
+    };
+    run.settings = vec![("metadata.log.dir", "/not-mounted".to_owned())];
+    start_all(&mut run);
+    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
+    assert!(why.contains("has its metadata"), "{why}");
+    run.settings.clear();
+    start_all(&mut run);
+    assert_eq!(run.read_all(), before);
+}
+
+#[test]
+fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
+    let mut run = calmed(Run::new(0, true));
+    run.world.kill(run.members[0].machine);
+    ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
+    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
+    run.start(1);
+    run.world.run_for(Duration::from_secs(2));
+    run.world.kill(run.members[1].machine);
+    run.start(2);
+    run.world.run_for(Duration::from_secs(5));
+    assert!(run.members.iter().all(|member| member.ended.borrow().is_none()));
+    let mut peer = run.peer_of(2);
+    let asked = DescribeClusterRequest::default();
+    let told: DescribeClusterResponse =
+        run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
+    assert_eq!(told.brokers.iter().map(|one| one.broker_id).collect::<Vec<_>>(), [2, 3]);
+}
