@@ -72,8 +72,9 @@ pub(crate) async fn keep_promises(node: Rc<Node>) {
         let Some(now) = kept() else { continue };
         let identity = {
             let mut identity = node.identity.borrow_mut();
-            // What is not committed may yet be cut off.
-            let synced_to = node.synced.get().offset.min(node.high_watermark().max(0));
+            // What is not committed may yet be cut off. Just after a start nothing is known to be, and what was noted holds.
+            let committed = node.high_watermark().max(identity.synced_to);
+            let synced_to = node.synced.get().offset.min(committed);
             if node.saved.get() == Some(now) && identity.synced_to == synced_to {
                 continue;
             }

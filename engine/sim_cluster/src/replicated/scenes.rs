@@ -665,3 +665,23 @@ fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
         run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
     assert_eq!(told.brokers.iter().map(|one| one.broker_id).collect::<Vec<_>>(), [2, 3]);
 }
+
+#[test]
+fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
+    let mut run = calmed(Run::new(0, true));
+    // How far its log is whole is noted once a minute.
+    run.world.run_for(Duration::from_secs(61));
+    (0..3).for_each(|number| run.world.kill(run.members[number].machine));
+    run.start(1);
+    run.world.run_for(Duration::from_millis(500));
+    run.world.kill(run.members[0].machine);
+    let disk = &run.members[0].disk;
+    let mut files = disk.files();
+    files.retain(|(path, _)| path.starts_with("/metadata"));
+    let (log, _) = files.iter().find(|(path, _)| path.extension() == Some("log".as_ref())).unwrap();
+    disk.flip_bit(log, 70, 0);
+    run.start(1);
+    run.world.run_for(Duration::from_secs(2));
+    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
+    assert!(why.contains("damaged at offset"), "{why}");
+}
