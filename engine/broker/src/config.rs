@@ -468,15 +468,15 @@ mod tests {
         assert_eq!((here.listener.address.port(), here.servers.len()), (9093, 0));
         let copies = |config: &Config| {
             let topics = &config.member.as_ref().unwrap().internal_topics;
-            topics["__consumer_offsets"].replication_factor
+            [1, 2, 5].map(|brokers| topics["__consumer_offsets"].among(brokers).0)
         };
-        assert_eq!(copies(&config(&[roles]).unwrap()), 1, "there is nobody else");
+        assert_eq!(copies(&config(&[roles]).unwrap()), [1, 2, 3], "others may have joined it");
         let voters = ("controller.quorum.voters", "1@a:9093, 2@b:9093,3@[::1]:9093");
         let said = config(&[roles, voters]).unwrap_err();
         assert!(said.contains("no listener is for controllers"), "{said}");
         let listeners = ("listeners", "127.0.0.1:9092,CONTROLLER://127.0.0.1:9093");
         let one = config(&[roles, voters, listeners]).unwrap();
-        assert_eq!((one.listeners.len(), copies(&one)), (1, 3));
+        assert_eq!((one.listeners.len(), copies(&one)), (1, [3; 3]));
         let here = one.controller.unwrap();
         assert_eq!(here.ids, Some(vec![1, 2, 3]));
         assert_eq!(here.servers, ["a:9093", "b:9093", "[::1]:9093"]);

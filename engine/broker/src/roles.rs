@@ -77,10 +77,21 @@ pub struct ControllerHere {
 /// How much of an internal topic there is to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// Copies of each partition.
-    pub replication_factor: i16,
-    /// `min.insync.replicas`; as of any topic if there is none.
-    pub in_sync_min: Option<i64>,
+    /// Copies of each partition, where there are so many brokers.
+    copies: i16,
+    /// With fewer brokers than this it is not made.
+    copies_min: i16,
+    in_sync_min: Option<i64>,
+}
+
+impl InternalTopic {
+    /// Copies of each partition in a cluster of so many brokers, and `min.insync.replicas`; as of any topic if there is none.
+    #[must_use]
+    pub fn among(&self, brokers: usize) -> (i16, Option<i64>) {
+        let copies = i16::try_from(brokers).unwrap_or(i16::MAX).clamp(self.copies_min, self.copies);
+        // With more than there are nothing could ever be written.
+        (copies, self.in_sync_min.map(|min| min.min(i64::from(copies))))
+    }
 }
 
 /// Whether all of a list are HOST:PORT.
@@ -265,7 +276,7 @@ impl Values {
             self.way_in(&controllers, self.protocol_of(&controllers)?, TO_CONTROLLERS)?;
         let by = "sasl.mechanism.inter.broker.protocol";
         // A cluster that begins with few nodes has no more for a while.
-        let copies_max = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
+        let awaited = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
         let time = |name| Duration::from_millis(self.number(name) as u64);
         let heartbeat_every = time("broker.heartbeat.interval.ms");
         Ok(Some(MemberOf {
@@ -282,19 +293,17 @@ impl Values {
             // Where a longer one is set on the controllers alone, heartbeats may be rare.
             session: time("broker.session.timeout.ms").max(2 * heartbeat_every),
             note_committed_every: time("replica.high.watermark.checkpoint.interval.ms"),
-            internal_topics: self.internal_topics(copies_max),
+            internal_topics: self.internal_topics(awaited),
         }))
     }
 
-    fn internal_topics(&self, copies_max: i16) -> BTreeMap<&'static str, InternalTopic> {
+    fn internal_topics(&self, awaited: i16) -> BTreeMap<&'static str, InternalTopic> {
         let topic = |copies: &str, in_sync_min: Option<&str>| {
             let wanted = self.number(copies) as i16;
             let is_set = self.0.contains_key(copies);
-            let replication_factor = if is_set { wanted } else { wanted.min(copies_max) };
-            // With more than there are nothing could ever be written.
+            let copies_min = if is_set { wanted } else { wanted.min(awaited) };
             let in_sync_min = in_sync_min.map(|name| self.number(name));
-            let in_sync_min = in_sync_min.map(|min| min.min(i64::from(replication_factor)));
-            InternalTopic { replication_factor, in_sync_min }
+            InternalTopic { copies: wanted, copies_min, in_sync_min }
         };
         BTreeMap::from([
             (OFFSETS_TOPIC, topic("offsets.topic.replication.factor", None)),

@@ -174,14 +174,15 @@ pub(crate) async fn create_topics(shard: &Rc<Shard>, new: &[NewTopic]) -> Vec<Re
     let set_here = set_here.and_then(|copies| copies.parse().ok());
     let topic = |new: &NewTopic| {
         let internal = member.internal_topics.get(&*new.name);
-        let in_sync_min = internal.and_then(|internal| internal.in_sync_min);
+        let internal = internal.map(|internal| internal.among(shard.image().brokers.len()));
+        let in_sync_min = internal.and_then(|(_, in_sync_min)| in_sync_min);
         let set = new.settings.iter().map(|(name, value)| (name.clone(), value.clone()));
         let all = set.chain(in_sync_min.map(|min| (IN_SYNC_MIN.to_owned(), min.to_string())));
         CreatableTopic {
             name: new.name.to_string(),
             num_partitions: Some(new.partitions),
             // Else the controllers know how many.
-            replication_factor: internal.map(|internal| internal.replication_factor).or(set_here),
+            replication_factor: internal.map(|(copies, _)| copies).or(set_here),
             assignments: Vec::new(),
             configs: all
                 .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })
