@@ -25,6 +25,8 @@ use wire::messages::{
 
 const TOPIC: &str = "followed";
 const VERSION: i16 = 17;
+/// It asks nobody what is served: this follows from the newest `metadata.version` that Weir claims.
+const LIST_OFFSETS_VERSION: i16 = 11;
 /// `replica.fetch.backoff.ms`.
 const BACK_OFF: Duration = Duration::from_secs(1);
 pub(crate) const LIMITS: FetchLimits = FetchLimits {
@@ -179,7 +181,7 @@ async fn listed(peer: &mut Peer, epoch: LeaderEpoch, timestamp: i64) -> Option<i
         vec![ListOffsetsPartition { partition_index: 0, current_leader_epoch, timestamp }];
     let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
     let request = ListOffsetsRequest { replica_id: FOLLOWER.0, topics, ..Default::default() };
-    let told: ListOffsetsResponse = peer.ask(&request, 9).await?;
+    let told: ListOffsetsResponse = peer.ask(&request, LIST_OFFSETS_VERSION).await?;
     let told = &told.topics[0].partitions[0];
     assert_ne!(told.error_code, ErrorCode::OffsetNotAvailable.code(), "that is for consumers");
     (told.error_code == 0).then_some(told.offset)

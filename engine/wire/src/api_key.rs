@@ -54,7 +54,7 @@ macro_rules! apis {
 apis! { served {
     Produce = 0, 0, 3..=13, 9;
     Fetch = 1, 4, 4..=18, 12;
-    ListOffsets = 2, 1, 1..=10, 6;
+    ListOffsets = 2, 1, 1..=11, 6;
     Metadata = 3, 0, 0..=13, 9;
     OffsetCommit = 8, 2, 2..=10, 8;
     OffsetFetch = 9, 1, 1..=10, 6;

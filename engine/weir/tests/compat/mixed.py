@@ -20,7 +20,7 @@ import sys
 import time
 from collections import Counter
 
-from confluent_kafka import Producer
+from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from witness import Transactor, Worker, Writer, read, say, until
 
@@ -272,6 +272,19 @@ def between_disks(weir):
         until(f"moved to {directory}", lambda: f"moved-1-{weir.node} completed successfully" in tool(*moves, "--verify"))
 
 
+def back_to_kafka():
+    """Kafka copies from Weir a log whose start is deleted."""
+    admin = AdminClient({"bootstrap.servers": KAFKA, "log_level": 0})
+    admin.create_topics([NewTopic("deleted", 1, replica_assignment=[[5]])])["deleted"].result(30)
+    write("deleted", range(50))
+    write("deleted", range(50, 100))
+    until("deleted records", lambda: [one.result(30) for one in admin.delete_records([TopicPartition("deleted", 0, 50)]).values()])
+    plan = plan_file("deleted", {0: [1]})
+    subprocess.run([WEIR, "cluster", "-b", KAFKA, "reassign", "execute", plan], check=True, capture_output=True, timeout=60)
+    until("a log without its start at Kafka", lambda: partitions("deleted")[0].replicas == [1])
+    assert [number for _, number in read(ALL, "deleted", 1, start=50)[0]] == list(range(50, 100))
+
+
 def write(topic, numbers):
     producer, errors = Producer({"bootstrap.servers": ALL, "acks": "all", "log_level": 0}), []
     for number in numbers:
@@ -432,6 +445,8 @@ def main():
             return all(sorted(p.replicas) == sorted(there) for p in partitions("moved").values())
         until(f"moved {what}", is_moved)
         say(f"partitions moved {what} while they are written")
+    back_to_kafka()
+    say("a log whose start is deleted moved to Kafka")
 
     if not QUICK:
         share(1200)

@@ -184,7 +184,7 @@ class Worker(threading.Thread):
         consumer.close()
 
 
-def read(servers, topic, count, rack=None, near=None, within=60):
+def read(servers, topic, count, rack=None, near=None, within=60, start=0):
     """All that there was when this began, as (offset, number) by partition; in a `rack` until the broker `near` is the one that
     is read."""
     read_from = {}
@@ -198,7 +198,7 @@ def read(servers, topic, count, rack=None, near=None, within=60):
     settings |= QUIET | {"enable.partition.eof": True, "fetch.wait.max.ms": 2}
     settings |= {"group.id": "reader", "enable.auto.commit": False}
     consumer = Consumer(settings | {"isolation.level": "read_committed"})
-    consumer.assign([TopicPartition(topic, partition, 0) for partition in range(count)])
+    consumer.assign([TopicPartition(topic, partition, start) for partition in range(count)])
     found, ended = {partition: [] for partition in range(count)}, set()
     deadline = time.time() + within
     while len(ended) < count:

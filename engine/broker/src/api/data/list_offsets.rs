@@ -1,5 +1,5 @@
-//! ListOffsets 1-10: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered offsets,
-//! v10 timeout. Timestamps are found exactly, inside batches.
+//! ListOffsets 1-11: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered offsets,
+//! v10 timeout, v11 what is not tiered yet (KIP-1023), which Kafka's followers send unasked. Timestamps are found exactly, inside batches.
 
 use crate::api::rooms::Partitions;
 use crate::metadata::named::repeated;
@@ -24,6 +24,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 pub(crate) async fn handle(
     held: Partitions<'_>,
@@ -110,7 +111,8 @@ fn oldest_sentinel(version: i16) -> i64 {
         ..7 => EARLIEST,
         7 => MAX_TIMESTAMP,
         8 => EARLIEST_LOCAL,
-        _ => LATEST_TIERED,
+        9 | 10 => LATEST_TIERED,
+        _ => EARLIEST_PENDING_UPLOAD,
     }
 }
 
@@ -151,7 +153,7 @@ async fn look_up(
     let wanted = match asked.timestamp {
         LATEST => return at(visible_end, None),
         EARLIEST | EARLIEST_LOCAL => return at(log_start, None),
-        LATEST_TIERED => return ListOffsetsPartitionResponse::default(),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return ListOffsetsPartitionResponse::default(),
         MAX_TIMESTAMP => match hosted.log.max_timestamp().await {
             Ok(timestamp) if timestamp >= 0 => timestamp,
             Ok(_) => return ListOffsetsPartitionResponse::default(),
