@@ -37,6 +37,13 @@ impl<'a> RecordBatch<'a> {
         Ok((Self { bytes: batch }, rest))
     }
 
+    /// Whether these bytes begin with messages of before Kafka 0.11. Those have their magic at the same place, and can be
+    /// shorter than a batch's header.
+    #[must_use]
+    pub fn is_of_old_format(bytes: &[u8]) -> bool {
+        bytes.get(16).is_some_and(|&magic| magic < 2)
+    }
+
     /// Bytes of the batch whose first 12 bytes are at the front of `prefix`, as it says itself;
     /// `None` when there are fewer than 12 or the length is negative.
     #[must_use]
@@ -55,8 +62,7 @@ impl<'a> RecordBatch<'a> {
             return Err(BatchError::NotOne);
         }
         if bytes.len() < BATCH_HEADER_BYTES {
-            // Formats 0 and 1 have their magic at the same place, and can be shorter.
-            let old = bytes.get(16).is_some_and(|&magic| magic < 2);
+            let old = Self::is_of_old_format(bytes);
             return Err(if old { BatchError::OldMagic } else { BatchError::Length });
         }
         if bytes[16] < 2 {

@@ -22,6 +22,7 @@ use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use wire::ApiKey;
 use wire::fetch::{
@@ -345,10 +346,17 @@ impl Copier {
             return;
         }
         let (lost, committed) = (end.since(common), one.hosted.leader.borrow().high_watermark());
-        if self.manner == Manner::Client || common < committed {
+        if self.manner == Manner::Client {
             warning!(
                 "{name}: its leader lost the records from {common} on; the copy gives up its {lost}, too"
             );
+        } else if common < committed {
+            let lost = committed.since(common);
+            error!(
+                "{name}: its leader lacks {lost} committed records from {common} on, and the copy gives them up, too: only \
+                 an unclean election is a good reason for that"
+            );
+            self.shard.node.cluster.given_up_records.fetch_add(lost as usize, Ordering::Relaxed);
         }
         if let Err(why) = self.shard.cut(&one.hosted, common).await {
             error!("{name}: its end cannot be cut off: {why}");
@@ -462,6 +470,9 @@ impl Copier {
             match part.error {
                 ErrorCode::None if is_replica && part.diverging.is_some() => {
                     self.cut_where_they_part(one, part.diverging).await;
+                }
+                ErrorCode::None if RecordBatch::is_of_old_format(part.records) => {
+                    self.on_error(one, ErrorCode::UnsupportedForMessageFormat);
                 }
                 ErrorCode::None => {
                     let taken = self.take(one, part).await;

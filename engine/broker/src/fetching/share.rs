@@ -1,6 +1,8 @@
 //! What shards contribute to a fetch: records are the log's own memory.
 
-use model::Offset;
+use model::limits::BATCH_HEADER_BYTES;
+use model::record_batch::stored_prefix;
+use model::{BatchBuilder, Offset, RecordBatch};
 use partition::Producers;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use storage::Log;
@@ -78,6 +80,25 @@ impl FetchShare {
         if self.bytes > 0 && read > bytes_max {
             self.pieces.truncate(first_piece);
         }
+    }
+
+    /// Has what was just read for a follower begin where that one ends, if it ends within a gap: Apache Kafka's take no batch
+    /// that begins before.
+    pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
+        let mut head = [0; BATCH_HEADER_BYTES];
+        let read = self.pieces[first_piece..].iter().flat_map(|piece| piece.iter());
+        head.iter_mut().zip(read).for_each(|(place, byte)| *place = *byte);
+        // Only a batch without records ends with its header.
+        let Ok((gap, _)) = RecordBatch::split_first(&head) else { return };
+        if gap.base_offset() >= from || gap.last_offset() < from || gap.producer().is_some() {
+            return;
+        }
+        let mut builder = BatchBuilder::default();
+        let rest = builder.gap(gap.last_offset().since(from) as i32 + 1);
+        let (rest, _) = RecordBatch::split_first(rest).expect("built just now");
+        let prefix = stored_prefix(rest, from, gap.leader_epoch());
+        self.pieces.truncate(first_piece);
+        self.pieces.push(SharedBytes::copy_of(&[&prefix, &rest.bytes()[prefix.len()..]].concat()));
     }
 
     /// Takes another shard's share, in place of an older one of the same shard, which is given back.
@@ -164,7 +185,7 @@ fn span_of(pieces: &[SharedBytes]) -> Option<(Offset, Offset)> {
         let delta = i32::from_be_bytes(head[23..].try_into().expect("4 bytes"));
         let (first, _) = *span.get_or_insert((Offset(base), Offset(base)));
         span = Some((first, Offset(base.saturating_add(i64::from(delta) + 1))));
-        at += model::RecordBatch::total_bytes(&head)?;
+        at += RecordBatch::total_bytes(&head)?;
     }
     span
 }

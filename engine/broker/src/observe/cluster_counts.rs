@@ -12,7 +12,9 @@ pub(crate) struct ClusterCounts {
     under_replicated: AtomicUsize,
     under_min: AtomicUsize,
     leaderless: AtomicUsize,
+    unsynced_copies: AtomicUsize,
     pub(crate) refilled_bytes: AtomicUsize,
+    pub(crate) given_up_records: AtomicUsize,
 }
 
 impl ClusterCounts {
@@ -31,7 +33,11 @@ impl ClusterCounts {
         let under_min =
             count(&|min, one| one.leader == me && one.in_sync.len() < min.min(one.replicas.len()));
         let leaderless = count(&|_, one| one.leader.0 < 0 && one.replicas.contains(&me));
+        let syncs =
+            |id: &BrokerId| image.brokers.get(id).is_some_and(|broker| broker.speaks_of_durable);
+        let unsynced_copies = count(&|_, one| one.leader == me && !one.in_sync.iter().all(syncs));
         for (counter, value) in [
+            (&self.unsynced_copies, unsynced_copies),
             (&self.led, led),
             (&self.under_replicated, under_replicated),
             (&self.under_min, under_min),
@@ -51,14 +57,30 @@ impl ClusterCounts {
                 "Of these: too few copies are in sync for acks=all.",
                 &self.under_min,
             ),
+            (
+                "with_unsynced_copies",
+                "Of these: a copy in sync is Apache Kafka's, which counts with its page cache.",
+                &self.unsynced_copies,
+            ),
             ("leaderless", "Partitions with a copy here that nobody leads.", &self.leaderless),
         ] {
             let (name, value) = (format!("weir_partitions_{name}"), value.load(Ordering::Relaxed));
             let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} gauge\n{name} {value}");
         }
-        let (name, value) =
-            ("weir_refilled_bytes_total", self.refilled_bytes.load(Ordering::Relaxed));
-        let about = "Bytes that had rotted here, and were taken from another replica.";
-        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {value}");
+        for (name, about, value) in [
+            (
+                "weir_refilled_bytes_total",
+                "Bytes that had rotted here, and were taken from another replica.",
+                &self.refilled_bytes,
+            ),
+            (
+                "weir_given_up_records_total",
+                "Committed records that were cut off here, because their leader lacks them.",
+                &self.given_up_records,
+            ),
+        ] {
+            let value = value.load(Ordering::Relaxed);
+            let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {value}");
+        }
     }
 }

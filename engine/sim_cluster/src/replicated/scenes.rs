@@ -396,29 +396,53 @@ fn no_transaction_stays_open_where_its_marker_was_deleted() {
 
 #[test]
 fn compaction_keeps_a_marker_for_who_is_away() {
-    one_misses_a_marker(|run| {
-        for (name, value) in [
-            ("cleanup.policy", "compact"),
-            ("segment.ms", "1"),
-            ("delete.retention.ms", "0"),
-            ("min.cleanable.dirty.ratio", "0"),
-        ] {
-            run.model().set(WIDE, name, value);
-        }
-        for _ in 0..6 {
-            run.visit(async |mut leaders| {
-                let (mut builder, now) =
-                    (model::BatchBuilder::default(), runtime::clock::unix_ms());
-                builder.begin(now);
-                builder.push(now, Some(b"k"), Some(&[0; 8]), &[]);
-                let batch = builder.finish(model::Compression::None);
-                while leaders.of(WIDE, 0).await.is_none() {}
-                leaders.produce(WIDE, 0, -1, batch).await.unwrap();
-            });
-            // log.cleaner.backoff.ms
-            run.world.run_for(Duration::from_secs(16));
+    one_misses_a_marker(write_and_compact);
+}
+
+#[test]
+fn a_follower_that_ends_within_a_gap_is_given_the_rest_of_it() {
+    let mut run = calm();
+    run.world.kill(run.members[1].machine);
+    run.world.run_for(Duration::from_secs(1));
+    write_and_compact(&mut run);
+    run.start(2);
+    run.until_whole_for(Duration::from_millis(600));
+    run.elect_others();
+    run.until_whole_for(Duration::from_millis(600));
+    let mut peer = run.peer_of(2);
+    run.visit(async move |_| {
+        for offset in [0, 1] {
+            let told = fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), offset).await;
+            let (_, records) = told.unwrap();
+            let (gap, _) = model::RecordBatch::split_first(&records).unwrap();
+            assert!(gap.crc_matches() && gap.last_offset().0 > 1, "{records:?}");
+            assert_eq!((gap.base_offset().0, gap.record_count()), (offset, 0));
         }
     });
+}
+
+/// Writes one key six times to the first partition, which is compacted meanwhile.
+fn write_and_compact(run: &mut Run) {
+    for (name, value) in [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "1"),
+        ("delete.retention.ms", "0"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ] {
+        run.model().set(WIDE, name, value);
+    }
+    for _ in 0..6 {
+        run.visit(async |mut leaders| {
+            let (mut builder, now) = (model::BatchBuilder::default(), runtime::clock::unix_ms());
+            builder.begin(now);
+            builder.push(now, Some(b"k"), Some(&[0; 8]), &[]);
+            let batch = builder.finish(model::Compression::None);
+            while leaders.of(WIDE, 0).await.is_none() {}
+            leaders.produce(WIDE, 0, -1, batch).await.unwrap();
+        });
+        // log.cleaner.backoff.ms
+        run.world.run_for(Duration::from_secs(16));
+    }
 }
 
 #[test]
@@ -566,17 +590,28 @@ fn a_follower_tells_of_its_producers() {
 
 /// What a leader says to the second broker, which has nothing of a partition; `None`: it hangs up.
 async fn fetch_as_follower(peer: &mut Peer, topic: TopicId) -> Option<ErrorCode> {
+    fetch_as(peer, 2, topic, 0).await.map(|(error, _)| error)
+}
+
+/// The same for any broker and offset, with the records.
+async fn fetch_as(
+    peer: &mut Peer,
+    id: i32,
+    topic: TopicId,
+    offset: i64,
+) -> Option<(ErrorCode, Vec<u8>)> {
     const VERSION: i16 = 15;
-    let from = fetch::FetchAsk { partition: 0, offset: 0 };
+    let from = fetch::FetchAsk { partition: 0, offset };
     let asked = [fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100)].into_iter();
-    let who = fetch::Replica { id: 2, epoch: -1, session_id: 0, session_epoch: -1, forgotten: &[] };
+    let who = fetch::Replica { id, epoch: -1, session_id: 0, session_epoch: -1, forgotten: &[] };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
     let put = |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(who), asked);
     let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
     let (_, body) = read_response_header(&frame, ApiKey::Fetch, VERSION).unwrap();
-    let mut error = None;
-    fetch::read_response(body, VERSION, |part| error = Some(part.error)).unwrap();
-    error
+    let mut told = None;
+    let take = |part: fetch::Fetched<'_>| told = Some((part.error, part.records.to_vec()));
+    fetch::read_response(body, VERSION, take).unwrap();
+    told
 }
 
 #[test]

@@ -311,6 +311,9 @@ fn read_cached(
                 }
             }
             share.keep_within(first_piece, bytes_max);
+            if fetch.replica_id >= 0 {
+                share.shorten_gap(first_piece, offset);
+            }
         }
         finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
     }
@@ -354,6 +357,9 @@ async fn read_with_disk(
                 }
             }
             share.keep_within(first_piece, bytes_max);
+            if fetch.replica_id >= 0 {
+                share.shorten_gap(first_piece, offset);
+            }
         }
         finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
     }
