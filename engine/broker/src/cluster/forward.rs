@@ -133,12 +133,20 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
             hear_of_it(shard, connection).await;
         }
         match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => answer.response_data.ok_or_else(|| "an empty answer".to_owned()),
-            error => Err(error.name().to_owned()),
+            ErrorCode::None => Ok(Ok(answer.response_data.ok_or("an empty answer")?)),
+            error if error == ErrorCode::NotController || error.is_retriable() => {
+                Err(error.name().to_owned())
+            }
+            error => Ok(Err(error)),
         }
     };
     match patiently(shard, ask).await {
-        Ok(response) => {
+        Ok(Err(error)) => Outcome::Close(format!(
+            "the controllers do not take its {} from this broker: {}",
+            key.api().name,
+            error.name()
+        )),
+        Ok(Ok(response)) => {
             let mut frame = (response.len() as i32).to_be_bytes().to_vec();
             frame.extend_from_slice(&response);
             Outcome::Respond(vec![SharedBytes::copy_of(&frame)])
