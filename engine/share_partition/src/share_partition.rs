@@ -218,6 +218,22 @@ impl SharePartition {
         available.map(|(first, _)| *first).or((!is_full).then_some(self.end))
     }
 
+    /// These batches were found from `from` on. Records before and between them are compacted away: nobody waits for them.
+    pub fn on_found(&mut self, mut from: Offset, found: &[FoundBatch]) {
+        for batch in found {
+            let (first, last) = (from.max(self.start), batch.first.min(self.end).plus(-1));
+            if first <= last {
+                self.set(first, last, |run| {
+                    if run.state == State::Available {
+                        run.state = State::Archived;
+                    }
+                });
+            }
+            from = batch.last.plus(1);
+        }
+        self.move_start();
+    }
+
     /// Gives a member what it may work on, of batches that were found from `next_offset` on.
     pub fn acquire(
         &mut self,

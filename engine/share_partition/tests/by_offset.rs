@@ -304,3 +304,18 @@ fn acknowledgements_that_no_member_can_mean_are_refused_whole() {
     assert_eq!(partition.acknowledge(0, &LIMITS, "a", &[said(4, 4, 1)]), Ok(true));
     assert_eq!(partition.start(), Offset(10));
 }
+
+#[test]
+fn what_is_not_found_again_is_done_with_unless_somebody_works_on_it() {
+    let mut partition = SharePartition::new(Offset(0));
+    let at = |offset| FoundBatch { first: Offset(offset), last: Offset(offset), is_given: true };
+    let one = Wanted { records_max: 1, is_strict: true, batch_records: 1 };
+    for (offset, member) in ["a", "a", "a", "b", "a"].into_iter().enumerate() {
+        partition.acquire(0, &LIMITS, &member.into(), &[at(offset as i64)], one);
+    }
+    partition.release(&LIMITS, "a");
+    partition.on_found(Offset(0), &[at(1), at(7)]);
+    assert_eq!((partition.start(), partition.in_flight()), (Offset(1), 1));
+    partition.acquire(0, &LIMITS, &"a".into(), &[at(1)], one);
+    assert_eq!(partition.next_offset(&LIMITS), Some(Offset(5)), "2 and 4 are gone");
+}

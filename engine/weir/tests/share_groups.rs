@@ -283,3 +283,48 @@ fn what_no_member_can_mean_is_refused_and_changes_nothing() {
         assert_eq!(refused, ErrorCode::InvalidConfig.code(), "{name}");
     }
 }
+
+#[test]
+fn a_record_that_was_given_back_and_compacted_away_holds_up_nobody() {
+    let broker = Broker::start(&["--log.cleaner.backoff.ms", "50"]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    assert_eq!(set_on_group(&mut client, "g", "share.auto.offset.reset", "earliest"), 0);
+    let write = |client: &mut Client| {
+        let (mut builder, now) = (BatchBuilder::default(), runtime::clock::unix_ms());
+        builder.begin(now);
+        builder.push(now, Some(b"k"), Some(b"v"), &[]);
+        client.produce("t", -1, builder.finish(Compression::None)).unwrap().1
+    };
+    write(&mut client);
+    let mut first = Sharer::join(broker.client(), "g", "a", "t");
+    assert_eq!(first.fetch(vec![]).0, [given(0, 0, 1)]);
+    drop(first);
+    for (name, value) in
+        [("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0"), ("cleanup.policy", "compact")]
+    {
+        assert_eq!(set_on_topic(&mut client, "t", name, value), 0);
+    }
+    let (until, mut last) = (Instant::now() + Duration::from_secs(30), 0);
+    let has_first = |client: &mut Client| {
+        let mut has = false;
+        visit_all(client, "t", FetchAsk { partition: 0, offset: 0 }, |batch, _| {
+            has |= batch.base_offset().0 == 0
+        });
+        has
+    };
+    while has_first(&mut client) {
+        assert!(Instant::now() < until, "it is not compacted");
+        last = write(&mut client);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let mut second = Sharer::join(broker.client(), "g", "b", "t");
+    let mut done = Vec::new();
+    while done.last().is_none_or(|one: &AcknowledgementBatch| one.last_offset < last) {
+        assert!(Instant::now() < until, "{done:?}");
+        let given = second.fetch(done).0;
+        done = given.iter().map(|one| said(one.first_offset, one.last_offset, ACCEPT)).collect();
+    }
+    assert_eq!(second.fetch(done), (vec![], 0));
+    until_start_and_lag_are(&mut client, (last + 1, 0));
+}

@@ -307,6 +307,7 @@ impl<'a> Work<'a> {
             let (acquired, is_stuck, is_passed) = {
                 let mut window = shared.window.borrow_mut();
                 let (before, start) = (window.next_offset(&limits), window.start());
+                window.on_found(from, &batches);
                 let acquired = window.acquire(now_ms(), &limits, member, &batches, take.wanted);
                 let is_stuck = acquired.is_empty() && window.next_offset(&limits) == before;
                 (acquired, is_stuck, window.start() != start)
