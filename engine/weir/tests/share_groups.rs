@@ -328,3 +328,15 @@ fn a_record_that_was_given_back_and_compacted_away_holds_up_nobody() {
     assert_eq!(second.fetch(done), (vec![], 0));
     until_start_and_lag_are(&mut client, (last + 1, 0));
 }
+
+#[test]
+fn who_has_lost_a_partition_says_its_last_word_and_is_given_nothing() {
+    let broker = with_ten(&[]);
+    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
+    sharer.forgets = true;
+    assert_eq!(sharer.fetch(vec![said(0, 4, ACCEPT), said(5, 9, RELEASE)]), (vec![], 0));
+    assert_eq!(sharer.fetch(vec![]), (vec![], 0));
+    let mut other = Sharer::join(broker.client(), "g", "b", "t");
+    assert_eq!(other.fetch(vec![]).0, [given(5, 9, 2)]);
+}

@@ -3,7 +3,7 @@
 
 use model::{ErrorCode, TopicPartition};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// The epoch of a request that opens a session.
@@ -22,8 +22,7 @@ pub(crate) struct Member {
 struct Session {
     /// Of the request that is to come next.
     epoch: i32,
-    /// In the order in which they were added.
-    partitions: Vec<TopicPartition>,
+    partitions: BTreeSet<TopicPartition>,
     peer: Option<SocketAddr>,
 }
 
@@ -56,13 +55,13 @@ impl ShareSessions {
         let mut sessions = self.sessions.borrow_mut();
         if change.epoch == ENDS {
             let ended = sessions.remove(member).ok_or(ErrorCode::ShareSessionNotFound)?;
-            return Ok(ended.partitions);
+            return Ok(Vec::from_iter(ended.partitions));
         }
         if change.epoch == OPENS {
             if sessions.len() >= self.sessions_max && !sessions.contains_key(member) {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
-            let opened = Session { epoch: OPENS, partitions: Vec::new(), peer: change.peer };
+            let opened = Session { epoch: OPENS, partitions: BTreeSet::new(), peer: change.peer };
             sessions.insert(member.clone(), opened);
         }
         let session = sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
@@ -71,13 +70,10 @@ impl ShareSessions {
         }
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
         session.peer = change.peer;
-        session.partitions.retain(|known| !change.forgotten.contains(known));
-        for added in change.added {
-            if !session.partitions.contains(added) {
-                session.partitions.push(*added);
-            }
-        }
-        let mut partitions = session.partitions.clone();
+        // In this order: a member names what it has lost once more, with its last acknowledgements.
+        session.partitions.extend(change.added);
+        change.forgotten.iter().for_each(|id| _ = session.partitions.remove(id));
+        let mut partitions = Vec::from_iter(session.partitions.iter().copied());
         let first = session.epoch as usize % partitions.len().max(1);
         partitions.rotate_left(first);
         Ok(partitions)
@@ -93,7 +89,7 @@ impl ShareSessions {
     pub(crate) fn on_closed(&self, peer: SocketAddr) -> Vec<(Member, Vec<TopicPartition>)> {
         let mut sessions = self.sessions.borrow_mut();
         let ended = sessions.extract_if(.., |_, session| session.peer == Some(peer));
-        ended.map(|(member, session)| (member, session.partitions)).collect()
+        ended.map(|(member, session)| (member, Vec::from_iter(session.partitions))).collect()
     }
 }
 
@@ -121,7 +117,7 @@ mod tests {
         };
         assert_eq!(ask("a", 1, &[0], &[]), Err(ErrorCode::ShareSessionNotFound));
         assert_eq!(ask("a", 0, &[0, 1], &[]), Ok(vec![0, 1]));
-        assert_eq!(ask("a", 1, &[2, 1], &[0]), Ok(vec![1, 2]));
+        assert_eq!(ask("a", 1, &[2, 1, 0], &[0]), Ok(vec![1, 2]));
         // The same again: its answer was lost, and the member begins anew.
         assert_eq!(ask("a", 1, &[], &[]), Err(ErrorCode::InvalidShareSessionEpoch));
         assert_eq!(ask("a", 0, &[3], &[]), Ok(vec![3]));

@@ -39,6 +39,8 @@ pub(crate) struct Ask {
     pub(crate) member: String,
     /// Each with what is said of its records.
     pub(crate) partitions: Vec<(TopicPartition, Vec<AcknowledgedRecords>)>,
+    /// Those of them that it takes nothing of, ascending: its session does not have them.
+    pub(crate) left: Vec<TopicPartition>,
     /// How much it takes.
     pub(crate) take: Option<Take>,
     /// Some of them are new to its session, and there are other brokers.
@@ -137,7 +139,7 @@ pub(crate) async fn serve(owner: Rc<Shard>, mut ask: Ask) -> Vec<Given> {
         if ask.ends {
             work.release(&member);
         }
-        if let Some(take) = &mut ask.take {
+        if let Some(take) = ask.take.as_mut().filter(|_| ask.left.binary_search(&id).is_err()) {
             match work.take(&member, take).await {
                 Ok(taken) => (given.records, given.acquired) = taken,
                 Err(error) => given.error = error,
@@ -407,6 +409,7 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
             group: member.group,
             member: member.id,
             partitions: partitions.into_iter().map(|id| (id, Vec::new())).collect(),
+            left: Vec::new(),
             take: None,
             adds: false,
             ends: true,

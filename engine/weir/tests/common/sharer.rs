@@ -13,6 +13,8 @@ pub(crate) struct Sharer {
     pub(crate) partition: i32,
     epoch: i32,
     pub(crate) session_epoch: i32,
+    /// Its requests say that it has lost the partition.
+    pub(crate) forgets: bool,
 }
 
 pub(crate) fn given(first_offset: i64, last_offset: i64, delivery_count: i16) -> AcquiredRecords {
@@ -65,7 +67,7 @@ impl Sharer {
         let assigned = answer.assignment.expect("a member is told what it has");
         let topic = assigned.topic_partitions[0].topic_id;
         let (group, id, epoch) = (group.to_owned(), id.to_owned(), answer.member_epoch);
-        Self { client, group, id, topic, partition: 0, epoch, session_epoch: 0 }
+        Self { client, group, id, topic, partition: 0, epoch, session_epoch: 0, forgets: false }
     }
 
     /// A heartbeat; how many partitions the member is told to have, 0 if that is not news.
@@ -92,6 +94,10 @@ impl Sharer {
             max_records: 100,
             batch_size: 100,
             topics: vec![ShareFetchTopic { topic_id: self.topic, partitions: vec![partition] }],
+            forgotten_topics_data: Vec::from_iter(self.forgets.then(|| TopicIdPartitions {
+                topic_id: self.topic,
+                partitions: vec![self.partition],
+            })),
             ..Default::default()
         };
         self.client.ask(&request, 2)

@@ -262,9 +262,10 @@ pub(super) fn ask_of(
 ) -> Ask {
     let mut all: Vec<_> =
         partitions.iter().map(|id| (*id, said.remove(id).unwrap_or_default())).collect();
+    let left = said.keys().copied().collect();
     all.extend(said);
     let (group, member) = (member.group.clone(), member.id.clone());
-    Ask { group, member, partitions: all, take: None, adds: false, ends }
+    Ask { group, member, partitions: all, left, take: None, adds: false, ends }
 }
 
 /// The response around the records, which stay where they are.
