@@ -234,3 +234,31 @@ fn a_group_is_of_one_kind() {
     assert_eq!(answer.error_code, ErrorCode::GroupIdNotFound.code());
     assert_eq!(room.shown().members.len(), 1);
 }
+
+#[test]
+fn no_state_is_begun_for_who_is_refused() {
+    let mut room = Room::new();
+    let to_begin = |room: &Room, member_id: &str, member_epoch| {
+        let asked = ShareGroupHeartbeatRequest {
+            group_id: "g".to_owned(),
+            member_id: member_id.to_owned(),
+            member_epoch,
+            rack_id: None,
+            subscribed_topic_names: Some(vec!["u".to_owned()]),
+        };
+        room.coordinator.share_states_to_begin(&asked, &room.topics).len()
+    };
+    assert_eq!([0, 5].map(|epoch| to_begin(&room, "a", epoch)), [1, 0], "there is no such group");
+    ["a", "b", "c"].iter().for_each(|id| _ = room.beat(id, 0, Some(&["t"])));
+    assert_eq!([0, 99].map(|epoch| to_begin(&room, "a", epoch)), [1, 0], "it is fenced");
+    assert_eq!(to_begin(&room, "d", 0), 0, "the group is full");
+}
+
+#[test]
+fn members_want_no_more_than_a_group_may_hold() {
+    let mut room = Room::new();
+    let names: Vec<String> = (0..140_000).map(|number| format!("{number:05x}")).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let told = ["a", "b", "c"].map(|id| room.beat(id, 0, Some(&names)).error_code);
+    assert_eq!(told, [0, 0, ErrorCode::GroupMaxSizeReached.code()]);
+}

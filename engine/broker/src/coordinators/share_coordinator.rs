@@ -40,6 +40,10 @@ pub(crate) async fn read(
         let answer: ReadShareGroupStateResponse = ask(shard, broker, &request, 0).await?;
         let found = answer.results.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.ok_or(ErrorCode::UnknownServerError)?;
+        if found.error_code == ErrorCode::InvalidRequest.code() {
+            // So a coordinator says that none was begun.
+            return Ok(None);
+        }
         check(found.error_code)?;
         let batch = |batch: &ShareStateBatch| DeliveryBatch {
             first_offset: batch.first_offset,

@@ -3,8 +3,10 @@
 //! Acknowledgements count in memory at once, and are answered once the share coordinator has them durably. If it does not
 //! take them, the state is thrown away and read again: others may get the records then, and nothing is lost.
 
+use crate::cluster::peers::{self, leader_elsewhere};
+use crate::coordinators::groups::partition_for_group;
 use crate::coordinators::share_coordinator;
-use crate::coordinators::state_log::step_at;
+use crate::coordinators::state_log::{Here, step_at};
 use crate::observe::logging::remedy;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::requests::Token;
@@ -26,6 +28,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::Read;
+use wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
 /// A state that could not be read is tried again after so long.
 const RETRY: Duration = Duration::from_secs(1);
@@ -221,6 +224,11 @@ impl<'a> Work<'a> {
                             shared.changed.notify();
                             bury(owner, &hosted, &shared);
                         }
+                        Err(ErrorCode::GroupIdNotFound) => {
+                            // Anybody can make up names.
+                            owner.shared.remove(id, group);
+                            return Err(ErrorCode::GroupIdNotFound);
+                        }
                         Err(error) => {
                             shared.forget(clock::now() + RETRY);
                             return Err(error);
@@ -350,6 +358,10 @@ async fn read_state(
     };
     let (key, leader_epoch) = (key_of(&shared.group, id), hosted.leader.borrow().epoch().0);
     let state = share_coordinator::read(owner, &key, leader_epoch).await?;
+    if state.is_none() && owner.image().has_peers() {
+        // The group may be older than the cluster.
+        check_is_group(owner, &shared.group).await?;
+    }
     let state = state.unwrap_or(ShareState { start_offset: -1, ..Default::default() });
     let rules = rules_of(owner, &shared.group);
     if state.start_offset >= 0 {
@@ -369,6 +381,28 @@ async fn read_state(
     share_coordinator::keep(owner, &key, &update).await?;
     shared.kept_start.set(start.0);
     Ok((SharePartition::new(start), state.state_epoch))
+}
+
+/// Whether there is such a share group, wherever its coordinator is.
+async fn check_is_group(owner: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
+    let (home, name) = (partition_for_group(owner, group).await?, group.to_owned());
+    let described = match leader_elsewhere(owner, home) {
+        None => {
+            let describe = move |here: Here<'_>, groups: &mut GroupCoordinator, _| {
+                groups.describe_share_group(&name, &here.topics())
+            };
+            Some(step_at(owner, group, describe).await?)
+        }
+        Some(broker) => {
+            let request = ShareGroupDescribeRequest { group_ids: vec![name], ..Default::default() };
+            let answer = peers::ask::<_, ShareGroupDescribeResponse>(owner, broker, &request, 1);
+            answer.await.ok().and_then(|mut answer| answer.groups.pop())
+        }
+    };
+    match ErrorCode::from_code(described.ok_or(ErrorCode::CoordinatorNotAvailable)?.error_code) {
+        ErrorCode::None => Ok(()),
+        error => Err(error),
+    }
 }
 
 /// Where a group begins with a partition.

@@ -4,6 +4,7 @@ use super::group::ShareGroup;
 use super::member::ShareMemberMetadata;
 use super::records;
 use super::state::SharePartitionKey;
+use crate::classic::group::GROUP_BYTES_MAX;
 use crate::consumer::partitions::Partitions;
 use crate::consumer::refused::{Refused, refuse};
 use crate::group::{Group, Kind};
@@ -49,6 +50,11 @@ fn check(asked: &ShareGroupHeartbeatRequest) -> Result<(), Refused> {
     Ok(())
 }
 
+/// Somebody may have asked for a place of the classic protocol and never taken it.
+fn is_untaken(group: &Group) -> bool {
+    !group.is_stored() && group.is_abandoned() && !group.has_offsets()
+}
+
 fn told(assigned: &Partitions) -> ShareGroupAssignment {
     let topic = |(topic_id, partitions): (_, &BTreeSet<i32>)| TopicIdPartitions {
         topic_id,
@@ -71,6 +77,28 @@ impl ShareGroup {
         }
         let why = format!("the member is in epoch {}, not {epoch}: it joins again", member.epoch);
         refuse(ErrorCode::FencedMemberEpoch, why)
+    }
+
+    /// Whether a member may come, and say this of itself. True if it is new.
+    fn admit(&self, asked: &ShareGroupHeartbeatRequest, size_max: usize) -> Result<bool, Refused> {
+        let member_id = &asked.member_id;
+        let is_new = asked.member_epoch == JOINS && !self.members.contains_key(member_id);
+        if is_new && self.members.len() >= size_max {
+            let why = format!("the group has {size_max} members, as many as it may");
+            return refuse(ErrorCode::GroupMaxSizeReached, why);
+        }
+        if !is_new {
+            self.check_epoch(member_id, asked.member_epoch)?;
+        }
+        if let Some(topics) = &asked.subscribed_topic_names {
+            let others = self.members.iter().filter(|(id, _)| *id != member_id);
+            let wanted = others.flat_map(|(_, member)| &member.metadata.topics).chain(topics);
+            if wanted.map(|topic| 40 + topic.len()).sum::<usize>() > GROUP_BYTES_MAX {
+                let why = "its members say more of themselves than a group may hold";
+                return refuse(ErrorCode::GroupMaxSizeReached, why);
+            }
+        }
+        Ok(is_new)
     }
 
     /// A change of members or topics: the next heartbeat makes a new target assignment.
@@ -129,9 +157,15 @@ impl GroupCoordinator {
         if check(asked).is_err() || asked.member_epoch == LEAVES {
             return Vec::new();
         }
-        let group = match self.groups.get(asked.group_id.as_str()).map(|group| &group.kind) {
-            Some(Kind::Share(group)) => Some(group),
-            _ => None,
+        let found = self.groups.get(asked.group_id.as_str());
+        let may_begin = asked.member_epoch == JOINS && self.has_place_for(&asked.group_id);
+        // Nothing would ever delete the states of who is refused.
+        let group = match found.map(|group| &group.kind) {
+            Some(Kind::Share(group)) if group.admit(asked, self.config.share.size_max).is_ok() => {
+                Some(group)
+            }
+            _ if may_begin && found.is_none_or(is_untaken) => None,
+            _ => return Vec::new(),
         };
         let mut names = group.map(|group| group.subscribed_topics()).unwrap_or_default();
         names.extend(asked.subscribed_topic_names.iter().flatten().cloned());
@@ -175,8 +209,7 @@ impl GroupCoordinator {
             }
             let place = self.groups.entry(GroupId::new(id));
             let group = place.or_insert_with(|| Group::new(now.unix_ms));
-            // Somebody may have asked for a place of the classic protocol and never taken it.
-            if !group.is_stored() && group.is_abandoned() && !group.has_offsets() {
+            if is_untaken(group) {
                 group.kind = Kind::Share(Box::default());
             }
         }
@@ -204,14 +237,7 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         let joins = asked.member_epoch == JOINS;
         let group = self.open_share_group(now, id, joins)?;
-        let is_new = joins && !group.members.contains_key(member_id);
-        if is_new && group.members.len() >= config.size_max {
-            let why = format!("the group has {} members, as many as it may", config.size_max);
-            return refuse(ErrorCode::GroupMaxSizeReached, why);
-        }
-        if !is_new {
-            group.check_epoch(member_id, asked.member_epoch)?;
-        }
+        let is_new = group.admit(asked, config.size_max)?;
         let member = group.members.entry(member_id.to_owned()).or_default();
         let before = &member.metadata;
         let wanted = asked.subscribed_topic_names.as_ref().map(|all| all.iter().cloned().collect());

@@ -280,6 +280,21 @@ fn every_leader_follows_a_share_group_that_is_reset() {
 }
 
 #[test]
+fn who_is_in_no_share_group_leaves_no_state_at_any_leader() {
+    let mut run = calm();
+    for topic in ["__consumer_offsets", "__share_group_state"] {
+        assert!(run.model().create(topic, 1, 3, 2));
+    }
+    run.until_whole_for(Duration::from_millis(600));
+    run.visit(async |mut leaders| {
+        for index in 0..3 {
+            given_to(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
+        }
+        assert_eq!(leaders.end_of("__share_group_state", 0).await, 0);
+    });
+}
+
+#[test]
 fn two_go_on_after_a_power_cut_of_all() {
     let mut run = calmed(Run::new(0, true));
     run.visit(async |mut leaders| {

@@ -47,7 +47,11 @@ fn shown(partition: i32, found: Result<Option<ShareState>, ErrorCode>) -> ReadSt
             state_batches: state.batches.iter().map(batch).collect(),
             ..nothing
         },
-        Ok(None) => nothing,
+        Ok(None) => ReadStatePartitionResult {
+            error_code: ErrorCode::InvalidRequest.code(),
+            error_message: Some("no state of this group and partition was begun".to_owned()),
+            ..nothing
+        },
         Err(error) => ReadStatePartitionResult {
             error_code: error.code(),
             error_message: Some(error.meaning().to_owned()),
