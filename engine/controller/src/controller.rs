@@ -2,7 +2,9 @@
 
 use crate::state::State;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_TOPIC};
-use metadata::features::{ELIGIBLE_LEADERS, METADATA_VERSION};
+use metadata::features::{
+    CONSUMER_GROUPS, ELIGIBLE_LEADERS, METADATA_VERSION, SHARE_GROUPS, STREAMS_GROUPS,
+};
 use metadata::in_force::SettingValues;
 use metadata::topic_settings;
 use std::collections::BTreeMap;
@@ -13,10 +15,10 @@ use wire::metadata_records::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 const FIRST_LEVELS: [(&str, i16); 6] = [
     (METADATA_VERSION, 29),
     (ELIGIBLE_LEADERS, 1),
-    ("group.version", 1),
+    (CONSUMER_GROUPS, 1),
     ("transaction.version", 2),
-    ("share.version", 1),
-    ("streams.version", 1),
+    (SHARE_GROUPS, 1),
+    (STREAMS_GROUPS, 1),
 ];
 pub(crate) const IN_SYNC_MIN: &str = "min.insync.replicas";
 

@@ -4,11 +4,11 @@
 pub const FEATURES: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, 15, 33),
     ("kraft.version", 0, 1),
-    ("group.version", 0, 1),
+    (CONSUMER_GROUPS, 0, 1),
     ("transaction.version", 0, 2),
     (ELIGIBLE_LEADERS, 0, 1),
-    ("share.version", 0, 2),
-    ("streams.version", 0, 1),
+    (SHARE_GROUPS, 0, 2),
+    (STREAMS_GROUPS, 0, 1),
     (crate::cluster::DURABLE_OFFSETS, 0, 1),
 ];
 
@@ -16,3 +16,9 @@ pub const FEATURES: &[(&str, i16, i16)] = &[
 pub const METADATA_VERSION: &str = "metadata.version";
 /// Replicas that left while too few were in sync may lead (KIP-966).
 pub const ELIGIBLE_LEADERS: &str = "eligible.leader.replicas.version";
+/// Groups of the consumer protocol are served (KIP-848).
+pub const CONSUMER_GROUPS: &str = "group.version";
+/// Share groups are (KIP-932).
+pub const SHARE_GROUPS: &str = "share.version";
+/// Streams groups are (KIP-1071).
+pub const STREAMS_GROUPS: &str = "streams.version";

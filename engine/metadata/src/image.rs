@@ -170,6 +170,16 @@ pub struct MetadataImage {
 }
 
 impl MetadataImage {
+    /// Whether a feature is on. Outside of a cluster all are.
+    ///
+    /// # Errors
+    /// What Kafka answers to its requests while it is off.
+    pub fn check_feature(&self, name: &str) -> Result<(), ErrorCode> {
+        let (levels, _) = &self.features;
+        let is_on = levels.is_empty() || levels.get(name).is_some_and(|level| *level > 0);
+        if is_on { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
+    }
+
     /// Whether there are other brokers, which may have copies of what this one has.
     #[must_use]
     pub fn has_peers(&self) -> bool {

@@ -1,6 +1,7 @@
 //! A model of the controllers of a cluster: which brokers live, who leads, who is in sync. It decides as Apache Kafka's do.
 
 use metadata::cluster::Cluster;
+use metadata::features::{METADATA_VERSION, SHARE_GROUPS};
 use metadata::image::{NOBODY, PartitionImage};
 use model::record_batch::stored_prefix;
 use model::{
@@ -50,9 +51,14 @@ impl Controller {
     /// A cluster without brokers and topics.
     pub(crate) fn new() -> Self {
         let mut controller = Self::default();
-        let level = FeatureLevelRecord { name: "metadata.version".to_owned(), feature_level: 27 };
-        controller.write(vec![MetadataRecord::FeatureLevelRecord(level)]);
+        controller.set_feature(METADATA_VERSION, 27);
+        controller.set_feature(SHARE_GROUPS, 1);
         controller
+    }
+
+    pub(crate) fn set_feature(&mut self, name: &str, feature_level: i16) {
+        let level = FeatureLevelRecord { name: name.to_owned(), feature_level };
+        self.write(vec![MetadataRecord::FeatureLevelRecord(level)]);
     }
 
     pub(crate) fn end(&self) -> i64 {

@@ -735,3 +735,27 @@ fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
     let why = run.members[0].ended.take().expect("it ends").unwrap_err();
     assert!(why.contains("damaged at offset"), "{why}");
 }
+
+#[test]
+fn groups_are_served_while_their_feature_is_on() {
+    let mut run = calm();
+    for level in [0, 1] {
+        for name in ["group.version", "share.version", "streams.version"] {
+            run.model().set_feature(name, level);
+        }
+        run.until_whole_for(Duration::from_millis(100));
+        let mut peer = run.peer_of(1);
+        let told = run.visit(async move |_| {
+            let consumer: ConsumerGroupHeartbeatResponse =
+                peer.ask(&ConsumerGroupHeartbeatRequest::default(), 1).await.unwrap();
+            let share: ShareGroupHeartbeatResponse =
+                peer.ask(&ShareGroupHeartbeatRequest::default(), 1).await.unwrap();
+            let streams: StreamsGroupHeartbeatResponse =
+                peer.ask(&StreamsGroupHeartbeatRequest::default(), 0).await.unwrap();
+            let fetch: ShareFetchResponse =
+                peer.ask(&ShareFetchRequest::default(), 2).await.unwrap();
+            [consumer.error_code, share.error_code, streams.error_code, fetch.error_code]
+        });
+        assert_eq!(told.map(|code| code == ErrorCode::UnsupportedVersion.code()), [level == 0; 4]);
+    }
+}

@@ -6,7 +6,7 @@
 use crate::api::rooms::Topics;
 use crate::network::answer::read;
 use crate::network::request::Request;
-use metadata::features::FEATURES;
+use metadata::features::{CONSUMER_GROUPS, FEATURES, SHARE_GROUPS, STREAMS_GROUPS};
 use metadata::image::MetadataImage;
 use model::ErrorCode;
 use wire::WireError;
@@ -22,9 +22,9 @@ pub(crate) fn features() -> Vec<Feature> {
         level,
     };
     vec![
-        feature("group.version", 1),
-        feature("share.version", 2),
-        feature("streams.version", 1),
+        feature(CONSUMER_GROUPS, 1),
+        feature(SHARE_GROUPS, 2),
+        feature(STREAMS_GROUPS, 1),
         feature("transaction.version", 2),
     ]
 }

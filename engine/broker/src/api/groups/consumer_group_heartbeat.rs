@@ -5,6 +5,7 @@ use crate::coordinators::groups::KnownTopics;
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
+use metadata::features::CONSUMER_GROUPS;
 use wire::WireError;
 use wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
@@ -16,7 +17,8 @@ pub(crate) async fn handle(
     let rights = groups.rights(request);
     let mut wanted = asked.subscribed_topic_names.iter().flatten();
     let sees_all = wanted.try_for_each(|name| rights.topic(Operation::Describe, name));
-    if let Err(error) = rights.group(Operation::Read, &asked.group_id).and(sees_all) {
+    let is_on = groups.image().check_feature(CONSUMER_GROUPS);
+    if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)).and(sees_all) {
         return Ok(ConsumerGroupHeartbeatResponse {
             error_code: error.code(),
             ..Default::default()

@@ -5,6 +5,7 @@ use crate::api::rooms::{Groups, Shares};
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
+use metadata::features::SHARE_GROUPS;
 use model::{ErrorCode, TopicId};
 use runtime::Slice;
 use wire::WireError;
@@ -20,13 +21,11 @@ pub(crate) async fn handle(
 ) -> Result<AlterShareGroupOffsetsResponse, WireError> {
     let asked = read::<AlterShareGroupOffsetsRequest>(request)?;
     let rights = groups.rights(request);
-    if let Err(error) = rights.group(Operation::Read, &asked.group_id) {
-        return Ok(AlterShareGroupOffsetsResponse {
-            error_code: error.code(),
-            ..Default::default()
-        });
-    }
     let mut response = AlterShareGroupOffsetsResponse::default();
+    let is_on = groups.image().check_feature(SHARE_GROUPS);
+    if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)) {
+        return Ok(AlterShareGroupOffsetsResponse { error_code: error.code(), ..response });
+    }
     let image = groups.image();
     let is_there = |topic: &AlterShareOffsetsTopic| {
         let mut indexes = topic.partitions.iter().map(|partition| partition.partition_index);

@@ -11,6 +11,7 @@ use crate::shard::shard::Shard;
 use crate::sharing::share_sessions::{Change, ENDS, Member, OPENS};
 use crate::sharing::work::{Ask, Given, Take};
 use access::acl::Operation;
+use metadata::features::SHARE_GROUPS;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, TopicRef};
 use runtime::buffer::SharedBytes;
@@ -154,7 +155,8 @@ pub(super) fn reads_group(
     group: Option<&str>,
 ) -> Result<Rights, Refusal> {
     let rights = shares.rights(request);
-    let may = rights.group(Operation::Read, group.unwrap_or_default());
+    let is_on = shares.image().check_feature(SHARE_GROUPS);
+    let may = is_on.and(rights.group(Operation::Read, group.unwrap_or_default()));
     may.map(|()| rights).map_err(|error| (error, error.meaning()))
 }
 

@@ -5,6 +5,7 @@ use crate::api::topics::create_topics::make_for_client;
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
+use metadata::features::STREAMS_GROUPS;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
@@ -23,7 +24,8 @@ pub(crate) async fn handle(
     let asked = read::<StreamsGroupHeartbeatRequest>(request)?;
     let rights = groups.rights(request);
     let parts = asked.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let may = rights.group(Operation::Read, &asked.group_id);
+    let is_on = groups.image().check_feature(STREAMS_GROUPS);
+    let may = is_on.and(rights.group(Operation::Read, &asked.group_id));
     if let Err(error) = may.and_then(|()| rights.see_topics(parts.flat_map(Subtopology::topics))) {
         return Ok(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
