@@ -297,8 +297,14 @@ impl GroupCoordinator {
 
     /// Puts the group's next deadline into the list if it is earlier than what is there.
     pub(crate) fn look_later(&mut self, id: &str) {
+        if let Some(at) = self.groups.get(id).and_then(Group::next_deadline) {
+            self.look_by(id, at);
+        }
+    }
+
+    /// Has a group looked at by then.
+    pub(crate) fn look_by(&mut self, id: &str, at: u64) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        let Some(at) = group.next_deadline() else { return };
         match group.next_look {
             Some(before) if before <= at => return,
             Some(before) => drop(self.deadlines.remove(&(before, GroupId::new(id)))),

@@ -689,6 +689,28 @@ fn five_hundred_members_share_five_thousand_partitions() {
 }
 
 #[test]
+fn ten_thousand_members_come_with_few_assignments_and_all_get_their_part() {
+    let mut room = Room::with(ConsumerGroupConfig::default());
+    room.topics.insert("t".to_owned(), (topic_id(1), 1));
+    let join = |number| {
+        room.ms += 1;
+        room.join(&format!("m{number}"), None)
+    };
+    let mut members: Vec<Member> = (0..10_000).map(join).collect();
+    let epochs: BTreeSet<i32> = members[2_000..].iter().map(|member| member.epoch).collect();
+    assert!(epochs.len() < 30, "{} assignments", epochs.len());
+    room.topics.insert("t".to_owned(), (topic_id(1), 20_000));
+    room.coordinator.on_topics(&room.topics);
+    for _ in 0..3 {
+        room.wait(5_000);
+        members.iter_mut().for_each(|member| room.beat(member));
+    }
+    assert!(members.iter().all(|member| member.assigned.len() == 2));
+    room.wait(45_000);
+    assert!(room.describe().members.is_empty(), "each has its deadline");
+}
+
+#[test]
 fn who_changes_its_instance_id_leaves_none_behind() {
     let mut room = Room::new(BOTH_WAYS);
     assert_eq!(room.ask(&joining("a", Some("i"))).error_code, 0);

@@ -32,6 +32,10 @@ pub(crate) struct ConsumerGroup {
     target: BTreeMap<String, Partitions>,
     /// Partitions that a member has, or may still use.
     taken: BTreeSet<(TopicId, i32)>,
+    /// What its members say of themselves takes so much.
+    bytes: usize,
+    /// When a heartbeat may have the next target assignment made (monotonic).
+    pub(crate) assigns_at: u64,
     /// Since when nobody is in it, as far as is known (milliseconds since the Unix epoch).
     pub(crate) empty_since: i64,
     /// Keys that only other software writes, and that end with the group.
@@ -98,14 +102,16 @@ impl ConsumerGroup {
 
     /// Whether a member that says this of itself fits in beside the others.
     pub(crate) fn has_place_for(&self, member_id: &str, metadata: &MemberMetadata) -> bool {
-        let others = self.members.iter().filter(|(id, _)| *id != member_id);
-        let taken: usize = others.map(|(_, member)| member.metadata.bytes()).sum();
-        taken + metadata.bytes() <= GROUP_BYTES_MAX
+        let own = self.members.get(member_id).map_or(0, |member| member.bytes);
+        self.bytes - own + member_id.len() + metadata.bytes() <= GROUP_BYTES_MAX
     }
 
     /// Puts a member in, or what it says of itself anew.
     pub(crate) fn set_metadata(&mut self, member_id: &str, metadata: MemberMetadata) {
         let member = self.members.entry(member_id.to_owned()).or_default();
+        self.bytes -= member.bytes;
+        member.bytes = member_id.len() + metadata.bytes();
+        self.bytes += member.bytes;
         let before = std::mem::replace(&mut member.metadata, metadata).instance_id;
         let now = member.metadata.instance_id.as_ref();
         change_instance(&mut self.static_members, member_id, before.as_ref(), now);
@@ -124,6 +130,7 @@ impl ConsumerGroup {
     /// Takes a member out; what it had is free.
     pub(crate) fn remove(&mut self, member_id: &str) -> Option<Member> {
         let member = self.members.remove(member_id)?;
+        self.bytes -= member.bytes;
         for one in each(&member.current.assigned).chain(each(&member.current.revoking)) {
             self.taken.remove(&one);
         }
@@ -340,9 +347,7 @@ impl ConsumerGroup {
 
     /// When something is due next.
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        let deadlines =
-            self.members.values().map(|m| m.expires_at.min(m.step_by.unwrap_or(u64::MAX)));
-        deadlines.min()
+        self.members.values().map(Member::deadline).min()
     }
 
     /// Whether every member speaks the classic protocol.
@@ -352,6 +357,11 @@ impl ConsumerGroup {
 }
 
 impl Member {
+    /// When it is out, unless it does something.
+    pub(crate) fn deadline(&self) -> u64 {
+        self.expires_at.min(self.step_by.unwrap_or(u64::MAX))
+    }
+
     /// How long it may be silent; `of_group` for those whose session is the group's.
     pub(crate) fn session_timeout_ms(&self, of_group: u64) -> u64 {
         let own = self.metadata.classic.as_ref().map(|classic| classic.session_timeout_ms);

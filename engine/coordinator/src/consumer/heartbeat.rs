@@ -19,6 +19,9 @@ use wire::messages::{
 const OWN_MEMBER_ID_SINCE: i16 = 1;
 /// Topics that a member may name, and bytes that it may say of itself.
 const METADATA_BYTES_MAX: usize = 1024 * 1024;
+/// An assignment walks all members. From so many on it is not made for each who comes or goes, but for all who did within a
+/// millisecond for each ten members.
+const LARGE_GROUP: usize = 1024;
 
 /// What can be said of a request without its group.
 fn check(
@@ -185,6 +188,49 @@ impl ConsumerGroup {
         effects.records.push(records::epoch(id, self.epoch, self.topics_hash));
     }
 
+    /// Takes in what a member, which may be new, says of itself.
+    fn hear(
+        &mut self,
+        asked: &ConsumerGroupHeartbeatRequest,
+        client: &Client,
+        (member_id, is_new): (&str, bool),
+        effects: &mut Effects,
+    ) -> Result<(), Refused> {
+        let id = asked.group_id.as_str();
+        let known = self.members.get(member_id).map(|member| &member.metadata);
+        let nothing = MemberMetadata::default();
+        let before = known.unwrap_or(&nothing);
+        let changed = before.changed_by(asked, client);
+        if let Some(metadata) = changed.or_else(|| is_new.then(MemberMetadata::default)) {
+            let wants_other =
+                metadata.topics != before.topics || metadata.pattern != before.pattern;
+            if !self.has_place_for(member_id, &metadata) {
+                let why = "its members say more of themselves than a group may hold";
+                return refuse(ErrorCode::GroupMaxSizeReached, why);
+            }
+            effects.records.push(records::member(id, member_id, &metadata));
+            self.set_metadata(member_id, metadata);
+            if is_new || wants_other {
+                self.bump(id, effects);
+            }
+            if wants_other && !is_new {
+                // Its target has what it does not want any more.
+                self.assigns_at = 0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a target assignment is owed, and this heartbeat is to have it made.
+    fn may_assign(&mut self, now: Now) -> bool {
+        let members = self.members.len();
+        let may = self.epoch > self.assignment_epoch && now.ms >= self.assigns_at;
+        if may && members >= LARGE_GROUP {
+            self.assigns_at = now.ms + members as u64 / 10;
+        }
+        may
+    }
+
     /// Makes the target assignment, if members or topics changed since the last.
     pub(crate) fn renew_target(
         &mut self,
@@ -243,13 +289,26 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> ConsumerGroupHeartbeatResponse {
         let checked = check(version, asked, &self.config.consumer.assignors);
+        let is_known =
+            self.groups.get(&*asked.group_id).is_some_and(|one| one.consumer().is_some());
         let answer = checked.and_then(|()| match asked.member_epoch {
             LEAVES | LEAVES_FOR_NOW => self.leave_consumer_group(now, asked, topics),
             _ => self.beat(now, asked, client, topics),
         });
         if !self.effects.records.is_empty() {
-            // Who only says that it is there has no earlier deadline than before.
-            self.look_later(&asked.group_id);
+            // Who only says that it is there has no earlier deadline than before; and a group that was one of consumers
+            // has no new deadline but that of who has come.
+            let group = self.groups.get(&*asked.group_id).and_then(|group| group.consumer());
+            match group.filter(|_| is_known) {
+                None => self.look_later(&asked.group_id),
+                Some(group) => {
+                    let told = answer.as_ref().ok().and_then(|told| told.member_id.as_ref());
+                    let member = group.members.get(told.unwrap_or(&asked.member_id));
+                    if let Some(at) = member.map(Member::deadline) {
+                        self.look_by(&asked.group_id, at);
+                    }
+                }
+            }
         }
         answer.unwrap_or_else(|Refused(error, why)| ConsumerGroupHeartbeatResponse {
             error_code: error.code(),
@@ -319,27 +378,13 @@ impl GroupCoordinator {
                 new
             }
         };
-        let known = group.members.get(&member_id).map(|member| &member.metadata);
-        let nothing = MemberMetadata::default();
-        let before = known.unwrap_or(&nothing);
-        let changed = before.changed_by(asked, client);
-        if let Some(metadata) = changed.or_else(|| is_new.then(MemberMetadata::default)) {
-            let wants_other =
-                metadata.topics != before.topics || metadata.pattern != before.pattern;
-            if !group.has_place_for(&member_id, &metadata) {
-                let why = "its members say more of themselves than a group may hold";
-                return refuse(ErrorCode::GroupMaxSizeReached, why);
-            }
-            effects.records.push(records::member(id, &member_id, &metadata));
-            group.set_metadata(&member_id, metadata);
-            if is_new || wants_other {
-                group.bump(id, effects);
-            }
-        }
+        group.hear(asked, client, (&member_id, is_new), effects)?;
         if group.look_at_rights(now, &member_id, patterns, topics) {
             group.bump(id, effects);
         }
-        group.renew_target(id, config.assignors[0], (patterns, topics), effects);
+        if group.may_assign(now) {
+            group.renew_target(id, config.assignors[0], (patterns, topics), effects);
+        }
         let owned = owned_in(asked);
         let is_other =
             group.lead(now, (id, &member_id), asked.member_epoch, owned.as_ref(), effects);

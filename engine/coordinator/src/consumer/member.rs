@@ -28,7 +28,11 @@ impl MemberMetadata {
         let topics = self.topics.iter().map(|topic| 40 + topic.len()).sum::<usize>();
         let protocols = self.classic.iter().flat_map(|classic| &classic.protocols);
         let protocols = protocols.map(|(name, metadata)| name.len() + metadata.len());
-        200 + self.client_id.len() + self.pattern.len() + topics + protocols.sum::<usize>()
+        let ids = self.instance_id.iter().chain(&self.rack_id).map(String::len);
+        200 + self.client_id.len()
+            + self.pattern.len()
+            + topics
+            + protocols.chain(ids).sum::<usize>()
     }
 }
 
@@ -81,6 +85,8 @@ pub(crate) struct CurrentAssignment<K = TopicId> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
     pub(crate) metadata: MemberMetadata,
+    /// What its group counts for that, and for its id.
+    pub(crate) bytes: usize,
     pub(crate) current: CurrentAssignment,
     /// It is out at this time (monotonic) unless heard of.
     pub(crate) expires_at: u64,

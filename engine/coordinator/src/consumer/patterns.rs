@@ -24,10 +24,14 @@ pub(crate) struct Patterns {
 /// # Errors
 /// Why it is none, or too large.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
-    let whole = format!("^(?:{})$", without_quotes(pattern));
-    let builder = &mut RegexBuilder::new(&whole);
-    let limited = builder.size_limit(COMPILED_BYTES_MAX).nest_limit(NESTED_MAX);
-    limited.build().map_err(|error| error.to_string())
+    let build = |text: &str| {
+        let builder = &mut RegexBuilder::new(text);
+        let limited = builder.size_limit(COMPILED_BYTES_MAX).nest_limit(NESTED_MAX);
+        limited.build().map_err(|error| error.to_string())
+    };
+    let bare = without_quotes(pattern);
+    // By itself first: within brackets `a)|(b` would be one, and match parts of names.
+    build(&bare).and_then(|_| build(&format!("^(?:{bare})$")))
 }
 
 /// `\Q...\E`, which RE2 knows and many a client writes, spelled out.
@@ -137,7 +141,7 @@ mod tests {
 
     #[test]
     fn what_would_explode_is_refused() {
-        for pattern in ["((a{100}){100}){100}", "(", "a{99999999}", &"(".repeat(10_000)] {
+        for pattern in ["((a{100}){100}){100}", "(", "a)|(b", "a{99999999}", &"(".repeat(10_000)] {
             assert!(compile(pattern).is_err(), "{pattern}");
         }
         let many: Vec<String> = (0..50).map(|number| format!("orders-{number}")).collect();

@@ -50,6 +50,10 @@ impl ConsumerGroup {
             }
         }
         self.members.get_mut(member_id).expect("looked at above").looked = Some((epoch, now.ms));
+        if loses {
+            // However large the group: it is led to its target next.
+            self.assigns_at = 0;
+        }
         (loses || gains) && self.assignment_epoch >= epoch
     }
 }

@@ -27,7 +27,11 @@ impl StreamsMemberMetadata {
     pub(crate) fn bytes(&self) -> usize {
         let tags = self.client_tags.iter().map(|(key, value)| 40 + key.len() + value.len());
         let endpoint = self.user_endpoint.as_ref().map_or(0, |endpoint| endpoint.host.len());
-        300 + self.client_id.len() + self.process_id.len() + endpoint + tags.sum::<usize>()
+        let ids = self.instance_id.iter().chain(&self.rack_id).map(String::len);
+        300 + self.client_id.len()
+            + self.process_id.len()
+            + endpoint
+            + tags.chain(ids).sum::<usize>()
     }
 }
 
