@@ -53,6 +53,16 @@ fn deletes_headers_and_documents_are_verified_like_other_records_and_connections
     assert!((165.0..190.0).contains(&bytes), "{bytes}: {text}");
 }
 
+#[test]
+fn members_of_consumer_and_share_groups_get_every_record() {
+    for protocol in ["consumer", "share"] {
+        let line =
+            "--rate 2000 --partitions 3 --duration 2s --warmup 300ms --quiet --group-protocol";
+        let (json, text) = verified(line, &[protocol]);
+        assert_eq!(json["throughput"]["consumed_records"], 4000, "{text}");
+    }
+}
+
 /// A schema registry as far as producers need one: it gives every schema the id 7. Returns what it was asked.
 fn registry() -> (String, std::thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

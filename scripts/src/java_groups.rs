@@ -7,7 +7,7 @@ use crate::steps::{self, Done, top};
 
 const SHARE_GROUPS: &str = "consumer.group.ShareGroupCommand";
 /// In order: class, arguments, and what it must say. Spaces in a row count as one.
-const CASES: [(&str, &str, &str); 12] = [
+const CASES: [(&str, &str, &str); 13] = [
     ("VerifiableProducer", "--topic t --max-messages 500", "\"acked\":500"),
     (
         "consumer.ConsoleConsumer",
@@ -36,6 +36,11 @@ const CASES: [(&str, &str, &str); 12] = [
         "ShareConsumerPerformance",
         "--topic t --group a --num-records 500 --timeout 120000",
         ", 500, ",
+    ),
+    (
+        "VerifiableShareConsumer",
+        "--topic t --group-id v --max-messages 500 --offset-reset-strategy earliest",
+        "offsets_acknowledged",
     ),
     (SHARE_GROUPS, "--list --state", "a Empty"),
     (SHARE_GROUPS, "--group a --topic t --delete-offsets", "t Successful"),

@@ -3,6 +3,7 @@
 
 mod common;
 
+use common::sharer::{Sharer, given};
 use common::{Broker, batch};
 use serde_json::Value;
 use std::process::{Command, Output};
@@ -285,4 +286,25 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
     assert_eq!((oldest(&old), oldest(&new)), (None, written_ms), "retention goes by that time");
     let (found, error) = common::fetch_all(&mut broker.client(), 0, 0);
     assert_eq!((found.len() as i64, error), (end, model::ErrorCode::None));
+}
+
+#[test]
+fn a_share_group_is_shown_moved_and_deleted() {
+    let broker = Broker::start(&[]);
+    done(&broker, "topic create t");
+    assert_eq!(broker.client().produce("t", -1, &batch(10, 10)), Some((0, 0)));
+    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, []);
+    assert_eq!(json(&broker, "group members g").as_array().unwrap().len(), 1);
+    let reset = "group reset-offsets g --topic t --to-offset 0 --execute";
+    refused(&broker, reset);
+    refused(&broker, "group delete g");
+    sharer.leave();
+    done(&broker, reset);
+    assert_eq!(json(&broker, "group describe g")[0]["lag"], 10);
+    let mut sharer = Sharer::join(broker.client(), "g", "b", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [given(0, 9, 1)]);
+    sharer.leave();
+    done(&broker, "group delete g");
+    assert_eq!(json(&broker, "group list"), serde_json::json!([]));
 }

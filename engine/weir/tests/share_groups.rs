@@ -340,3 +340,56 @@ fn who_has_lost_a_partition_says_its_last_word_and_is_given_nothing() {
     let mut other = Sharer::join(broker.client(), "g", "b", "t");
     assert_eq!(other.fetch(vec![]).0, [given(5, 9, 2)]);
 }
+
+#[test]
+fn a_group_begins_so_long_ago_as_it_is_told() {
+    let broker = Broker::start(&[]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    for hours in [3, 1] {
+        let (mut builder, at) =
+            (BatchBuilder::default(), runtime::clock::unix_ms() - hours * 3_600_000);
+        builder.begin(at);
+        builder.push(at, None, Some(b"v"), &[]);
+        assert_eq!(client.produce("t", -1, builder.finish(Compression::None)).unwrap().0, 0);
+    }
+    assert_eq!(set_on_group(&mut client, "g", "share.auto.offset.reset", "by_duration:PT2H"), 0);
+    let mut sharer = Sharer::join(broker.client(), "g", "a", "t");
+    assert_eq!(sharer.fetch(vec![]).0, [given(1, 1, 1)]);
+}
+
+/// What the leaders of other brokers ask of the share coordinator.
+#[test]
+fn a_state_is_kept_only_for_its_latest_leader_and_epoch() {
+    let mut broker = with_ten(&[]);
+    let (topic_id, group_id) = (Sharer::join(broker.client(), "g", "a", "t").topic, "h".to_owned());
+    let read = |client: &mut Client| {
+        let partitions = vec![ReadStatePartition { partition: 0, leader_epoch: 4 }];
+        let (group_id, topics) = (group_id.clone(), vec![ReadStateTopic { topic_id, partitions }]);
+        let told: ReadShareGroupStateResponse =
+            client.ask(&ReadShareGroupStateRequest { group_id, topics }, 0);
+        let told = &told.results[0].partitions[0];
+        (ErrorCode::from_code(told.error_code), told.start_offset)
+    };
+    let mut client = broker.client();
+    assert_eq!(read(&mut client).0, ErrorCode::InvalidRequest, "none was begun");
+    let partitions =
+        vec![InitializeStatePartition { partition: 0, state_epoch: 2, start_offset: 1 }];
+    let topics = vec![InitializeStateTopic { topic_id, partitions }];
+    let begin = InitializeShareGroupStateRequest { group_id: group_id.clone(), topics };
+    let _: InitializeShareGroupStateResponse = client.ask(&begin, 0);
+    for (state_epoch, leader_epoch, start_offset, error) in [
+        (2, 4, 5, ErrorCode::None),
+        (2, 3, 6, ErrorCode::FencedLeaderEpoch),
+        (1, 4, 7, ErrorCode::FencedStateEpoch),
+    ] {
+        let state =
+            WriteStatePartition { state_epoch, leader_epoch, start_offset, ..Default::default() };
+        let topics = vec![WriteStateTopic { topic_id, partitions: vec![state] }];
+        let write = WriteShareGroupStateRequest { group_id: group_id.clone(), topics };
+        let told: WriteShareGroupStateResponse = client.ask(&write, 1);
+        assert_eq!(told.results[0].partitions[0].error_code, error.code());
+    }
+    broker.kill_and_start_again();
+    assert_eq!(read(&mut broker.client()), (ErrorCode::None, 5));
+}

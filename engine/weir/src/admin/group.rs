@@ -41,6 +41,11 @@ pub(crate) enum Verb {
         #[arg(long, conflicts_with = "members")]
         deliveries: bool,
     },
+    /// Who is in groups, in which epoch, and what each has
+    Members {
+        #[arg(required = true)]
+        groups: Vec<String>,
+    },
     /// Delete groups without members, with their offsets
     Delete {
         #[arg(required = true)]
@@ -107,7 +112,9 @@ fn time(text: &str) -> Result<i64, String> {
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::List { state } => list_groups(cluster, state, format).await,
-        Verb::Describe { groups, members: true, .. } => members(cluster, groups, format).await,
+        Verb::Members { groups } | Verb::Describe { groups, members: true, .. } => {
+            members(cluster, groups, format).await
+        }
         Verb::Describe { groups, deliveries: true, .. } => {
             share_group::deliveries(cluster, groups, format).await
         }

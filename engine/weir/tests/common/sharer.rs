@@ -84,6 +84,11 @@ impl Sharer {
         answer.assignment.map_or(0, |all| all.topic_partitions[0].partitions.len())
     }
 
+    pub(crate) fn leave(mut self) {
+        self.epoch = -1;
+        self.beat();
+    }
+
     pub(crate) fn ask(&mut self, said: Vec<AcknowledgementBatch>) -> ShareFetchResponse {
         let partition =
             ShareFetchPartition { partition_index: self.partition, acknowledgement_batches: said };
