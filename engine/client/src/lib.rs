@@ -19,7 +19,7 @@ pub use cluster::{
 };
 pub use connection::{Connection, receive_frame};
 pub use http::http_get;
-pub use reach::{is_refused, within};
+pub use reach::{is_refused, listens, within};
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};
 pub use transport::Stream;

@@ -51,6 +51,11 @@ pub(crate) async fn connect(
     Err(last)
 }
 
+/// Whether somebody takes connections at HOST:PORT.
+pub async fn listens(address: &str) -> bool {
+    connect(address, None).await.is_ok()
+}
+
 /// Whether the machine at HOST:PORT is there and says that no process listens: the one that did has ended.
 pub async fn is_refused(address: &str) -> bool {
     let Ok(resolved) = resolve(address).await else { return false };

@@ -1,6 +1,6 @@
 //! `weir inspect`, `weir repair` and `weir decide-alone`: data directories of stopped nodes.
 
-use client::{Connection, Settings, within};
+use client::{listens, within};
 use model::{TopicId, TopicName, TopicPartition};
 use quorum::Survivor;
 use runtime::{Io, Runtime};
@@ -113,9 +113,8 @@ pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
             return Ok(());
         }
         for (id, address) in &others {
-            let settings = Settings::plaintext("weir");
-            let answers = within(ANSWERS_WITHIN, Connection::open(address, &settings)).await;
-            if answers.is_some_and(|answer| answer.is_ok()) {
+            // Whatever it speaks: one that asks for TLS is there, too.
+            if within(ANSWERS_WITHIN, listens(address)).await == Some(true) {
                 return Err(format!(
                     "controller {id} votes, too, and answers at {address}: it is not gone; if it is to be given up, stop it first"
                 ));

@@ -311,6 +311,10 @@ fn one_controller_is_left_and_told_to_decide_alone() {
         cluster.kill_one(which);
         std::fs::remove_dir_all(cluster.dir.path().join(which.to_string())).unwrap();
     }
+    let speaks_otherwise = std::net::TcpListener::bind(("127.0.0.1", cluster.controllers[1]));
+    let (done, said) = decide_alone(&cluster, &["--execute"]);
+    assert!(!done && said.contains("it is not gone"), "{said}");
+    drop(speaks_otherwise.unwrap());
     let (done, said) = decide_alone(&cluster, &[]);
     assert!(done && said.contains("Nothing was changed"), "{said}");
     let (done, said) = decide_alone(&cluster, &["--execute"]);
