@@ -9,10 +9,10 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
-use storage::StorageError;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
 use storage::tools::repair::{Examined, GivenUp, examine, mend};
+use storage::{LeftTails, StorageError};
 
 const DAMAGED: u8 = 3;
 /// A controller that is there does so.
@@ -162,18 +162,12 @@ async fn repair_dir(
 ) -> Result<bool, StorageError> {
     let (_lock, superblock) = DataDir::hold(dir).await?;
     let (examined, found) = examine(dir, &superblock.journals).await?;
-    say!(
-        "{}: {} partitions, {} segments, {} bytes of batches read; {}",
-        dir.display(),
-        examined.partitions,
-        examined.segments,
-        examined.bytes,
-        if superblock.clean { "stopped cleanly" } else { "not stopped cleanly" }
-    );
+    tell_read(dir, &examined, superblock.clean);
     let name_of = |id: TopicPartition| match names.get(&id.topic_id) {
         Some(name) => format!("{name}-{}", id.partition),
         None => id.to_string(),
     };
+    let in_memory = left_in_memory(dir, superblock.directory_id).await;
     let is_chosen = |name: &String| only.is_empty() || only.contains(name);
     let mut chosen = BTreeMap::new();
     let mut left = false;
@@ -205,6 +199,12 @@ async fn repair_dir(
         if give_up == Some(GivenUp::Unreadable) && is_chosen(&name) {
             if damaged(found.partition) {
                 say!("  it is damaged as well: nothing was taken out; cut it first");
+            } else if !in_memory.of(found.partition).is_empty() {
+                // They would not follow on a segment that has become shorter.
+                say!(
+                    "  records of it are in memory: nothing was taken out; start and stop the broker first"
+                );
+                left = true;
             } else {
                 chosen.insert(found.partition, GivenUp::Unreadable);
             }
@@ -220,6 +220,29 @@ async fn repair_dir(
         say!("nothing was changed; restore the files from a backup, or cut with --cut");
     }
     Ok(left)
+}
+
+fn tell_read(dir: &Path, examined: &Examined, is_clean: bool) {
+    say!(
+        "{}: {} partitions, {} segments, {} bytes of batches read; {}",
+        dir.display(),
+        examined.partitions,
+        examined.segments,
+        examined.bytes,
+        if is_clean { "stopped cleanly" } else { "not stopped cleanly" }
+    );
+}
+
+/// What a broker that was killed had in memory alone; it is told.
+async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
+    let left = LeftTails::find(&[(dir.to_owned(), id)], None).await;
+    if left.bytes() > 0 {
+        say!(
+            "  {} bytes are in memory that outlives the broker: its next start takes them over",
+            left.bytes()
+        );
+    }
+    left
 }
 
 /// What was done to those that were chosen.

@@ -250,6 +250,25 @@ fn what_cannot_be_read_hides_nothing_behind_it_and_can_be_taken_out() {
     assert_eq!(client.produce("u", -1, &good), Some((0, 2)));
 }
 
+#[test]
+fn repair_shortens_no_segment_that_memory_has_more_of() {
+    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let mut client = broker.client();
+    create(&mut client, "t", &[]);
+    let now = now();
+    // Too large for the journal: it is in the segment.
+    let nonsense = made(&[7; 70_000], 1, now, now, 1);
+    assert_eq!(client.produce("t", -1, &nonsense), Some((0, 0)));
+    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now, now, 0);
+    assert_eq!(client.produce("t", 1, &good), Some((0, 1)));
+    let _ = broker.child.kill();
+    let _ = broker.child.wait();
+    let mut repair = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    repair.args(["repair", "--empty-unreadable"]).arg(broker.dir.path()).output().unwrap();
+    broker.kill_and_start_again();
+    assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
+}
+
 /// What `repair --cut` takes away of the last file is kept, and a directory of an older version is mended to its end.
 #[test]
 fn what_repair_cuts_is_kept_in_quarantine() {
