@@ -11,6 +11,7 @@ mod copying;
 mod doors;
 mod fetching;
 mod found;
+mod machine;
 mod metadata;
 mod network;
 pub mod observe;

@@ -4,15 +4,16 @@ use crate::api::dispatch::start as start_request;
 use crate::api::mail;
 use crate::cluster::beside::{self, Beside};
 use crate::cluster::{self, Member, brought};
-use crate::config::{Config, TailShared};
+use crate::config::Config;
 use crate::coordinators::registry::{self, FOLLOWERS};
 use crate::copying::committed;
 use crate::copying::throttle::Throttles;
 use crate::found::{Owner, check_owner, tell_found, tell_left};
+pub use crate::machine::Means;
 use crate::network::connection;
 use crate::network::listeners::{Endpoint, ListenerSetting};
 use crate::network::memory::HeldAnswer;
-use crate::network::open_files::{self, ConnectionPlace, LIMIT_IS_LOW, OpenFiles};
+use crate::network::open_files::{self, ConnectionPlace, OpenFiles};
 use crate::network::peers::Peers;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
@@ -55,25 +56,8 @@ use storage::{Health, LeftTails, StorageError};
 /// A journal that could not begin for want of space is tried again so much later.
 const JOURNAL_RETRY: Duration = Duration::from_secs(5);
 
-/// Where a machine has memory that outlives processes.
-const MEMORY_DIR: &str = "/dev/shm";
-
 /// A port that is taken is tried again for so long.
 const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
-
-/// What a broker has of the machine it runs on, and of whoever runs it.
-pub struct Means {
-    /// Threads that serve.
-    pub shards: usize,
-    /// Files that may be open.
-    pub open_files: u64,
-    /// The processors that threads are pinned to; none: they are not pinned.
-    pub cpus: Vec<usize>,
-    /// A directory in memory that outlives the process.
-    pub memory_dir: Option<PathBuf>,
-    /// Called, on any thread, when no data directory is left: the broker is to end at once.
-    pub on_no_directory: Arc<dyn Fn() + Send + Sync>,
-}
 
 /// Is told the address of each listener once clients may connect, and where Prometheus may.
 pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
@@ -86,32 +70,11 @@ pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 ///
 /// # Errors
 /// Why it could not start, and what to do; one line.
-pub fn run(config: Config, ready: Ready<'_>) -> Result<(), String> {
+pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
     let signals = StopSignals::listen().map_err(|error| format!("signals: {error}"))?;
     // Only then: a thread that began before would be ended by them.
     logging::start()?;
-    let open_files = process::raise_open_files();
-    if open_files < LIMIT_IS_LOW {
-        warning!(
-            "only {open_files} files may be open, half of them logs: with more partitions than that files are \
-             opened and closed for each write; raise the limit with `ulimit -n 65536` (systemd: LimitNOFILE)"
-        );
-    }
-    let cpus = thread::cpus();
-    // In a container the quota may be far below the processors that are seen.
-    let per_quota = || thread::cpu_quota().unwrap_or(usize::MAX).min(cpus.len());
-    let shards = if config.shards == 0 { per_quota() } else { config.shards };
-    let end = || {
-        logging::flush();
-        std::process::exit(1);
-    };
-    let memory_dir = match &config.tail_shared {
-        TailShared::In(dir) => Some(dir.clone()),
-        // A container's memory may end with its first process, which we may be.
-        TailShared::Auto if !process::is_contained() => Some(PathBuf::from(MEMORY_DIR)),
-        TailShared::Auto | TailShared::Nowhere => None,
-    };
-    let means = Means { shards, open_files, cpus, memory_dir, on_no_directory: Arc::new(end) };
+    let means = Means::of_this_machine(&mut config);
     let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
     let served = serve(config, means, Box::pin(signals.wait()), ready);
     runtime.block_on(served).expect("only the twin stops")

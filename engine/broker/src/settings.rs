@@ -367,7 +367,8 @@ settings! {
      ask the core that has the partition, and nothing crosses between cores. These ports must be free, and \
      open to clients";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
-    "Memory per shard that holds the newest records, taken at the start";
+    "Memory per shard that holds the newest records, taken at the start; of all shards at most half of a \
+     control group's memory.max";
     "weir.tail.shared" = "auto", Text("auto|none|DIR"),
     "Where that memory outlives the process, so that acks=1 waits for no disk and is safe from kill -9: a \
      directory of a tmpfs; auto: /dev/shm, but not in a container, whose memory may end with it; none: acks=1 \

@@ -48,12 +48,23 @@ pub fn cpus() -> Vec<usize> {
 /// `None` without a limit.
 #[must_use]
 pub fn cpu_quota() -> Option<usize> {
+    least_limit("cpu.max", quota_of)
+}
+
+/// Bytes of memory that its control groups let the process have, files of a tmpfs included; `None` without a limit.
+#[must_use]
+pub fn memory_limit() -> Option<usize> {
+    least_limit("memory.max", |text| text.trim().parse().ok())
+}
+
+/// Of what a file says in the control group of the process, and in those above it.
+fn least_limit(file: &str, limit_of: fn(&str) -> Option<usize>) -> Option<usize> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     let own = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
     let group = Path::new("/sys/fs/cgroup").join(own.trim_start_matches('/'));
     let limits = group.ancestors().take_while(|group| group.starts_with("/sys/fs/cgroup"));
-    let texts = limits.filter_map(|group| std::fs::read_to_string(group.join("cpu.max")).ok());
-    texts.filter_map(|text| quota_of(&text)).min()
+    let texts = limits.filter_map(|group| std::fs::read_to_string(group.join(file)).ok());
+    texts.filter_map(|text| limit_of(&text)).min()
 }
 
 fn quota_of(text: &str) -> Option<usize> {
