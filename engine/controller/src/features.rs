@@ -6,15 +6,20 @@ use model::ErrorCode;
 use wire::messages::{
     FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse, UpdatedFeature,
 };
-use wire::metadata_records::{FeatureLevelRecord, MetadataRecord};
+use wire::metadata_records::{FeatureLevelRecord, MetadataRecord, SupportedFeature};
 
 /// A level may go down only if it is asked for so.
 const UPGRADE: i8 = 1;
 
 impl Controller {
-    /// See the file's first line. One that is refused refuses all.
-    pub fn update_features(&mut self, asked: &UpdateFeaturesRequest) -> UpdateFeaturesResponse {
-        if let Some(why) = asked.feature_updates.iter().find_map(|one| self.refuses(one)) {
+    /// See the file's first line. One that is refused refuses all. Of the controllers only `voters` count: the others may be
+    /// gone for good.
+    pub fn update_features(
+        &mut self,
+        asked: &UpdateFeaturesRequest,
+        voters: &[i32],
+    ) -> UpdateFeaturesResponse {
+        if let Some(why) = asked.feature_updates.iter().find_map(|one| self.refuses(one, voters)) {
             return UpdateFeaturesResponse {
                 error_code: ErrorCode::InvalidUpdateVersion.code(),
                 error_message: Some(why),
@@ -38,7 +43,7 @@ impl Controller {
         UpdateFeaturesResponse { results, ..Default::default() }
     }
 
-    fn refuses(&self, asked: &FeatureUpdate) -> Option<String> {
+    fn refuses(&self, asked: &FeatureUpdate, voters: &[i32]) -> Option<String> {
         let (name, level) = (&asked.feature, asked.max_version_level);
         let Some((_, min, max)) = FEATURES.iter().find(|(known, ..)| known == name) else {
             return Some(format!("these controllers know no feature {name}"));
@@ -51,13 +56,18 @@ impl Controller {
         if level < before && (!may_go_down || name == METADATA_VERSION) {
             return Some(format!("{name} is at level {before}, and does not go back to {level}"));
         }
-        let lacks = |broker: &&wire::metadata_records::RegisterBrokerRecord| {
-            let claimed = broker.features.iter().find(|one| one.name == *name);
+        let lacks = |features: &[SupportedFeature]| {
+            let claimed = features.iter().find(|one| one.name == *name);
             let known =
                 claimed.map_or(0..=0, |one| one.min_supported_version..=one.max_supported_version);
             !known.contains(&level)
         };
-        let broker = self.state.brokers.values().find(lacks)?;
+        let mut voting = voters.iter().filter_map(|id| self.state.controllers.get(id));
+        if let Some(one) = voting.find(|one| lacks(&one.features)) {
+            let id = one.controller_id;
+            return Some(format!("controller {id} does not know {name} {level}: upgrade it"));
+        }
+        let broker = self.state.brokers.values().find(|one| lacks(&one.features))?;
         Some(format!(
             "broker {} does not know {name} {level}: upgrade it, or unregister it if it is gone",
             broker.broker_id

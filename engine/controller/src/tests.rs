@@ -500,3 +500,27 @@ fn filters_do_not_multiply_rules_without_end() {
     let told = all.0.delete_acls(&DeleteAclsRequest { filters: vec![any; 1100] }).filter_results;
     assert_eq!((told[0].error_code, told[1099].error_code), (0, ErrorCode::PolicyViolation.code()));
 }
+
+#[test]
+fn a_level_waits_for_every_controller_that_votes() {
+    let mut all = Cluster::new(3);
+    let features = vec![RegisteredFeature {
+        name: "share.version".to_owned(),
+        min_supported_version: 0,
+        max_supported_version: 1,
+    }];
+    all.0.register_controller(&ControllerRegistrationRequest {
+        controller_id: 7,
+        features,
+        ..Default::default()
+    });
+    let update = FeatureUpdate {
+        feature: "share.version".to_owned(),
+        max_version_level: 2,
+        ..Default::default()
+    };
+    let asked = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    let why = all.0.update_features(&asked, &[1, 7]).error_message.unwrap();
+    assert!(why.starts_with("controller 7 does not know"), "{why}");
+    assert_eq!(all.0.update_features(&asked, &[1]).error_code, 0);
+}

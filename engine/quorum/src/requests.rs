@@ -13,7 +13,7 @@ use wire::messages::*;
 pub(crate) trait Decided: Message {
     type Answer: Message;
 
-    fn decide(&self, controller: &mut Controller, cluster_id: &str) -> Self::Answer;
+    fn decide(&self, controller: &mut Controller, node: &Node) -> Self::Answer;
 
     /// An answer that refuses all of it.
     fn refused(&self, error_code: i16) -> Self::Answer;
@@ -29,8 +29,7 @@ pub(crate) trait Decided: Message {
 
 /// Has the active controller decide, and answers once that is committed.
 pub(crate) async fn decide<R: Decided>(node: &Node, asked: &R) -> R::Answer {
-    let cluster_id = node.cluster_id();
-    match node.decide(|controller| asked.decide(controller, &cluster_id)) {
+    match node.decide(|controller| asked.decide(controller, node)) {
         Some((answer, end)) if node.until_committed(end).await => answer,
         _ => asked.refused(ErrorCode::NotController.code()),
     }
@@ -89,9 +88,9 @@ macro_rules! decided {
         $(impl Decided for $request {
             type Answer = $answer;
 
-            fn decide(&self, controller: &mut Controller, cluster_id: &str) -> $answer {
-                let decide: fn(&mut Controller, &Self, &str) -> $answer = $decide;
-                decide(controller, self, cluster_id)
+            fn decide(&self, controller: &mut Controller, node: &Node) -> $answer {
+                let decide: fn(&mut Controller, &Self, &Node) -> $answer = $decide;
+                decide(controller, self, node)
             }
 
             fn refused(&self, error_code: i16) -> $answer {
@@ -110,7 +109,7 @@ macro_rules! decided {
 
 decided! {
     BrokerRegistrationRequest => BrokerRegistrationResponse,
-        |me, asked, cluster_id| me.register(asked, cluster_id),
+        |me, asked, node| me.register(asked, &node.cluster_id()),
         decided!(@top BrokerRegistrationResponse);
     BrokerHeartbeatRequest => BrokerHeartbeatResponse,
         |me, asked, _| me.heartbeat(asked),
@@ -140,7 +139,10 @@ decided! {
         |me, asked, _| me.list_reassignments(asked),
         decided!(@top ListPartitionReassignmentsResponse);
     UpdateFeaturesRequest => UpdateFeaturesResponse,
-        |me, asked, _| me.update_features(asked),
+        |me, asked, node| {
+            let voters: Vec<i32> = node.voters().1.iter().map(|voter| voter.id).collect();
+            me.update_features(asked, &voters)
+        },
         decided!(@top UpdateFeaturesResponse);
     CreateAclsRequest => CreateAclsResponse,
         |me, asked, _| me.create_acls(asked),
