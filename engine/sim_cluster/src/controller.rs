@@ -26,6 +26,8 @@ pub(crate) const SESSION_MS: u64 = 400;
 /// The broker of `kafka_follower`, which is never elected.
 pub(crate) const FOLLOWER: BrokerId = BrokerId(9);
 
+const IN_SYNC_MIN: &str = "min.insync.replicas";
+
 /// Which partition: its topic's id, and its index.
 type Key = (TopicId, i32);
 
@@ -41,6 +43,8 @@ pub(crate) struct Controller {
     directories: BTreeMap<BrokerId, Vec<TopicId>>,
     /// Where partitions are to move to.
     moves: BTreeMap<Key, Vec<BrokerId>>,
+    /// Who left while too few were in sync, and so has all that is committed (KIP-966).
+    eligible: BTreeMap<Key, BTreeSet<BrokerId>>,
     next_producer_id: i64,
     topics_made: u8,
     /// What the last registration has named.
@@ -74,6 +78,9 @@ impl Controller {
         builder.begin(0);
         for record in records {
             builder.push(0, None, Some(&record.encode()), &[]);
+            if let MetadataRecord::PartitionChangeRecord(change) = &record {
+                self.note_eligible(change);
+            }
             self.cluster.apply(record).expect("what the model writes fits");
         }
         let mut bytes = builder.finish(Compression::None).to_vec();
@@ -81,6 +88,40 @@ impl Controller {
         let prefix = stored_prefix(batch, Offset(base), LeaderEpoch(1));
         bytes[..16].copy_from_slice(&prefix);
         self.log.push((base + count, bytes));
+    }
+
+    /// Before a change holds.
+    fn note_eligible(&mut self, change: &PartitionChangeRecord) {
+        let Some(in_sync) = &change.isr else { return };
+        let topic = &self.cluster.topics[&change.topic_id];
+        let in_sync_min = self.cluster.on_topics[&*topic.name].get(IN_SYNC_MIN).and_then(|min| min.parse().ok());
+        let eligible = self.eligible.entry((change.topic_id, change.partition_id)).or_default();
+        eligible.extend(topic.partitions[&change.partition_id].in_sync.iter());
+        let is_short = in_sync.len() < in_sync_min.unwrap_or(1) && change.replicas.is_none();
+        eligible.retain(|id| is_short && *id != FOLLOWER && !in_sync.contains(&id.0));
+    }
+
+    /// A broker may have lost records. Where it was the last in sync, one that is eligible takes its place.
+    fn distrust(&mut self, id: BrokerId) {
+        let mut records = Vec::new();
+        for (key, eligible) in &self.eligible {
+            let Some(partition) = self.partition(*key).filter(|one| *one.in_sync == [id]) else {
+                continue;
+            };
+            let Some(next) = eligible.iter().max_by_key(|other| self.is_active(**other)) else {
+                continue;
+            };
+            let leader = self.leader_among(partition, &[*next], id);
+            records.extend(changed(*key, partition, &[*next], leader));
+        }
+        self.write(records);
+        self.eligible.values_mut().for_each(|eligible| _ = eligible.remove(&id));
+    }
+
+    /// Whether a replica is in sync, or may come to lead as if it were.
+    fn is_counted_on(&self, key: Key, partition: &PartitionImage, id: BrokerId) -> bool {
+        partition.in_sync.contains(&id)
+            || self.eligible.get(&key).is_some_and(|all| all.contains(&id))
     }
 
     fn is_active(&self, id: BrokerId) -> bool {
@@ -132,7 +173,7 @@ impl Controller {
                 ..Default::default()
             }));
         }
-        records.push(setting(name, "min.insync.replicas", &in_sync_min.to_string()));
+        records.push(setting(name, IN_SYNC_MIN, &in_sync_min.to_string()));
         self.write(records);
         true
     }
@@ -253,6 +294,9 @@ impl Controller {
             return BrokerRegistrationResponse { error_code, ..Default::default() };
         }
         self.without(id);
+        if self.cluster.brokers.get(&id).is_some_and(|known| known.epoch != self.previous_epoch) {
+            self.distrust(id);
+        }
         self.heard.insert(id, (now_ms, asked.incarnation_id));
         self.directories.insert(id, asked.log_dirs.clone());
         let endpoint = |at: &RegisteredListener| Endpoint {
@@ -409,25 +453,27 @@ impl Controller {
         }
     }
 
-    /// The partitions that others have without counting on what this broker has of them.
-    pub(crate) fn spared_by(&self, id: BrokerId) -> Vec<TopicPartition> {
-        let is_spared =
-            |one: &PartitionImage| one.replicas.contains(&id) && !one.in_sync.contains(&id);
-        let topics = self.cluster.topics.iter();
-        let spared = topics.flat_map(|(topic_id, topic)| {
-            let partitions = topic.partitions.iter().filter(move |(_, one)| is_spared(one));
-            partitions.map(|(index, _)| TopicPartition {
-                topic_id: *topic_id,
-                partition: PartitionIndex(*index),
+    /// The replicas of a broker, and whether each is counted on.
+    fn replicas_of(&self, id: BrokerId) -> impl Iterator<Item = (Key, bool)> {
+        self.cluster.topics.iter().flat_map(move |(topic_id, topic)| {
+            let own = topic.partitions.iter().filter(move |(_, one)| one.replicas.contains(&id));
+            own.map(move |(index, one)| {
+                ((*topic_id, *index), self.is_counted_on((*topic_id, *index), one, id))
             })
-        });
-        spared.collect()
+        })
     }
 
-    /// Whether a broker is in sync anywhere.
+    /// The partitions that others have without counting on what this broker has of them.
+    pub(crate) fn spared_by(&self, id: BrokerId) -> Vec<TopicPartition> {
+        let spared = self.replicas_of(id).filter(|(_, is_counted_on)| !is_counted_on);
+        let place =
+            |((topic_id, index), _)| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        spared.map(place).collect()
+    }
+
+    /// Whether a broker is counted on anywhere.
     pub(crate) fn counts_on(&self, id: BrokerId) -> bool {
-        let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.values());
-        all.any(|partition| partition.in_sync.contains(&id))
+        self.replicas_of(id).any(|(_, is_counted_on)| is_counted_on)
     }
 
     /// Who leads a partition.

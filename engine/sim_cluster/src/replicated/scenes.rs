@@ -759,3 +759,18 @@ fn groups_are_served_while_their_feature_is_on() {
         assert_eq!(told.map(|code| code == ErrorCode::UnsupportedVersion.code()), [level == 0; 4]);
     }
 }
+
+#[test]
+fn the_last_in_sync_has_lost_its_partition_and_gets_it_from_who_is_eligible() {
+    let mut run = calm();
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    for number in [2, 1, 0] {
+        run.world.kill(run.members[number].machine);
+        run.world.run_for(Duration::from_secs(1));
+    }
+    let lost = format!("/data/partitions/{}-0", TopicId::from_random([1; 16]));
+    run.members[0].disk.lose(Path::new(&lost));
+    (1..=3).for_each(|broker| run.start(broker));
+    run.until_whole_for(Duration::from_millis(600));
+    assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(0, 7)]);
+}
