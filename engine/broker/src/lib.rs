@@ -3,6 +3,7 @@
 //! In: sockets. Out: sockets. Never: policy (it asks the rooms).
 #![forbid(unsafe_code)]
 
+mod acceptor;
 mod api;
 mod cluster;
 pub mod config;

@@ -1,6 +1,6 @@
 //! From settings to serving shards, and back down.
 
-use crate::api::dispatch::start as start_request;
+use crate::acceptor::Acceptor;
 use crate::api::mail;
 use crate::cluster::beside::{self, Beside};
 use crate::cluster::{self, Member, brought};
@@ -10,14 +10,12 @@ use crate::copying::committed;
 use crate::copying::throttle::Throttles;
 use crate::found::{Owner, check_owner, tell_found, tell_left};
 pub use crate::machine::Means;
-use crate::network::connection;
 use crate::network::listeners::{Endpoint, ListenerSetting};
-use crate::network::memory::HeldAnswer;
-use crate::network::open_files::{self, ConnectionPlace, OpenFiles};
+use crate::network::open_files::{self, OpenFiles};
 use crate::network::peers::Peers;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
-use crate::observe::logging::{self, info, warning, warning_of};
+use crate::observe::logging::{self, info, warning};
 use crate::observe::metrics_server;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::shadow_counts::ShadowCounts;
@@ -32,10 +30,8 @@ use metadata::image::MetadataImage;
 use model::TopicId;
 use runtime::mailbox::{MeshSeat, mesh};
 use runtime::process::{self, StopSignals};
-use runtime::socket::{Listener, Socket};
+use runtime::socket::Listener;
 use runtime::{Io, Runtime, clock, spawn, thread, threads, timer};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -698,98 +694,6 @@ async fn tell_memory(data: &[(PathBuf, TopicId)], memory_dir: Option<&Path>) -> 
     Some(memory_dir.to_owned())
 }
 
-/// A shard's listeners and the connections they let in.
-struct Acceptor {
-    listeners: Vec<Listener>,
-    peers: RefCell<BTreeMap<u64, Peer>>,
-    /// The number of the next connection.
-    next: Cell<u64>,
-}
-
-struct Peer {
-    socket: Rc<Socket>,
-    /// How many receives had ended when it was last looked at.
-    receives: Cell<u64>,
-    /// The send that was under way then, what was not acknowledged, and for how many looks both stayed the same.
-    unread: Cell<(Option<u64>, i32, u64)>,
-    /// Its answers other than fetches that are made and not sent.
-    unsent: Rc<HeldAnswer>,
-}
-
-/// Connections that were silent for so long, and up to twice that, give back the memory they receive in.
-const SILENT: Duration = Duration::from_secs(1);
-/// Memory that nobody needed for so many times `SILENT` goes back to the system. (Each second instead, a bulk load
-/// on a disk that stalls now and then had twice the page faults.)
-const TRIM_TURNS: u64 = 10;
-/// Who has not read an answer for so many times `SILENT` is let go when memory for answers is short.
-const UNREAD_TURNS: u64 = 5;
-
-impl Peer {
-    /// Whether the same answer has been on its way for long; to be asked once in `SILENT`.
-    fn does_not_read(&self) -> bool {
-        let send = self.socket.send_under_way();
-        // Who reads slowly takes long for a send, and acknowledges some of it meanwhile.
-        let left = send.map_or(0, |_| self.socket.unacknowledged_bytes());
-        let (before, left_before, looks) = self.unread.get();
-        let is_same = send.is_some() && (send, left) == (before, left_before);
-        let looks = if is_same { looks + 1 } else { 0 };
-        self.unread.set((send, left, looks));
-        looks >= UNREAD_TURNS
-    }
-}
-
-impl Acceptor {
-    fn new(listeners: Vec<Listener>) -> Rc<Self> {
-        Rc::new(Self { listeners, peers: RefCell::default(), next: Cell::default() })
-    }
-
-    /// Serves connections until the shard is stopped.
-    async fn serve(self: Rc<Self>, shard: &Rc<Shard>) {
-        spawn(Rc::clone(&self).rest_silent_for_ever(Rc::clone(shard)));
-        for listener in 0..self.listeners.len() {
-            let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
-            spawn(async move { accept(&shard, &acceptor, listener).await });
-        }
-        shard.changed.until(|| shard.stopping.get().then_some(())).await;
-        self.stop();
-        // The thread ends when its shard was stopped and has answered.
-        shard.changed.until(|| shard.stopped.get().then_some(())).await;
-        timer::sleep(Duration::from_millis(1)).await;
-    }
-
-    fn stop(&self) {
-        self.listeners.iter().for_each(Listener::shutdown);
-        for peer in self.peers.borrow().values() {
-            peer.socket.shutdown();
-        }
-    }
-
-    async fn rest_silent_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
-        for turn in 1u64.. {
-            timer::sleep(SILENT).await;
-            if turn.is_multiple_of(TRIM_TURNS) {
-                shard.receive_pool.borrow_mut().trim();
-            }
-            let is_short = shard.other_answer_memory.take_was_short();
-            for peer in self.peers.borrow().values() {
-                let receives = peer.socket.receives();
-                if peer.receives.replace(receives) == receives {
-                    peer.socket.interrupt();
-                }
-                if peer.does_not_read() && is_short && peer.unsent.bytes() > 0 {
-                    let address = peer.socket.peer_address();
-                    warning_of!(
-                        address,
-                        "a connection is closed: it has not read its answer for {UNREAD_TURNS} s while others wait for \
-                         its memory"
-                    );
-                    peer.socket.shutdown();
-                }
-            }
-        }
-    }
-}
-
 /// Begins what a shard does by itself, once all journals are begun.
 fn look_after(shard: &Rc<Shard>) {
     shard.on_begun();
@@ -817,97 +721,6 @@ fn begin(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Sh
 
 async fn until_ready(shard: &Shard) {
     shard.changed.until(|| shard.ready.get().then_some(())).await;
-}
-
-/// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
-/// the listener's queue meanwhile, as in Kafka.
-async fn until_place(shard: &Shard) -> Option<ConnectionPlace> {
-    let files = &shard.node.open_files;
-    let mut told_at = None;
-    loop {
-        if let Some(place) = files.connect() {
-            return Some(place);
-        }
-        let now = clock::now();
-        if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
-            told_at = Some(now);
-            warning!(
-                "{} connections are open, as many as may be: others wait until one of them is closed; \
-                 max.connections and the limit of open files (`ulimit -n`) decide",
-                files.connections_max
-            );
-        }
-        if shard.stopping.get() {
-            return None;
-        }
-        timer::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
-    loop {
-        match acceptor.listeners[listener].accept().await {
-            Ok(socket) => {
-                let address = socket.peer_address();
-                let of_address = match address.map(|address| shard.node.peers.connect(address.ip()))
-                {
-                    Some(None) => {
-                        let ip = address.expect("looked at above").ip();
-                        warning_of!(
-                            address,
-                            "a connection from {ip} is closed: it has max.connections.per.ip"
-                        );
-                        continue;
-                    }
-                    Some(place) => place,
-                    // It is gone already.
-                    None => None,
-                };
-                let socket = Rc::new(socket);
-                let now = clock::now();
-                let begins_at = shard.node.peers.begins_at(now);
-                if begins_at > now {
-                    timer::sleep_until(begins_at).await;
-                    if socket.has_hung_up() {
-                        continue;
-                    }
-                }
-                let number = acceptor.next.replace(acceptor.next.get() + 1);
-                let unsent = Rc::new(shard.other_answer_memory.hold());
-                let peer = Peer {
-                    unsent: Rc::clone(&unsent),
-                    socket: Rc::clone(&socket),
-                    receives: Cell::new(0),
-                    unread: Cell::default(),
-                };
-                acceptor.peers.borrow_mut().insert(number, peer);
-                let place = until_place(shard).await;
-                let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
-                spawn(async move {
-                    let door = &shard.node.config.doors[listener];
-                    match door.open(socket, &shard.receive_pool).await {
-                        Ok(open) => {
-                            let (shard, listener) = (Rc::clone(&shard), listener as u16);
-                            connection::serve(shard, listener, open, unsent, start_request).await;
-                        }
-                        Err(why) => {
-                            let from = address.map_or("?".to_owned(), |at| at.to_string());
-                            warning_of!(address, "connection from {from} closed: {why}");
-                        }
-                    }
-                    acceptor.peers.borrow_mut().remove(&number);
-                    drop((place, of_address));
-                });
-            }
-            Err(_) if shard.stopping.get() => break,
-            Err(error) if error.kind() == ErrorKind::InvalidInput => break,
-            Err(error) => {
-                // Out of descriptors, most likely: others may close theirs.
-                warning_of!(None, "cannot accept a connection: {error}");
-                timer::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
 }
 
 /// Ends a shard's connections and closes its partitions; true if cleanly.

@@ -94,7 +94,8 @@ impl Controller {
     fn note_eligible(&mut self, change: &PartitionChangeRecord) {
         let Some(in_sync) = &change.isr else { return };
         let topic = &self.cluster.topics[&change.topic_id];
-        let in_sync_min = self.cluster.on_topics[&*topic.name].get(IN_SYNC_MIN).and_then(|min| min.parse().ok());
+        let in_sync_min =
+            self.cluster.on_topics[&*topic.name].get(IN_SYNC_MIN).and_then(|min| min.parse().ok());
         let eligible = self.eligible.entry((change.topic_id, change.partition_id)).or_default();
         eligible.extend(topic.partitions[&change.partition_id].in_sync.iter());
         let is_short = in_sync.len() < in_sync_min.unwrap_or(1) && change.replicas.is_none();
