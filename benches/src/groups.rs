@@ -208,7 +208,7 @@ async fn take_seat(
     }
 }
 
-/// One connection for each seat number; the members of a group come at once, group after group.
+/// Each member has a connection, as clients do; the members of a group come at once, group after group.
 async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     let of_consumers = args.mode == Mode::ConsumerHeartbeats;
     if of_consumers {
@@ -220,26 +220,26 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
     // What clients do unless told otherwise.
     let interval = Duration::from_secs(if of_consumers { 5 } else { 3 });
     for _ in 0..args.members {
-        let mut connection = args.connect().await?;
         let (beats, seated, stop) = (Rc::clone(&beats), Rc::clone(&seated), Rc::clone(&stop));
         let (failure, args) = (Rc::clone(&failure), Rc::clone(args));
         runtime::spawn(async move {
             let run = async {
                 let mut seats = Vec::new();
                 for number in 0..args.groups {
-                    let group = format!("bench-{number}");
-                    seats.push(Seat::take(&args, &mut connection, group).await?);
+                    let (group, mut connection) =
+                        (format!("bench-{number}"), args.connect().await?);
+                    seats.push((Seat::take(&args, &mut connection, group).await?, connection));
                     seated.set(seated.get() + 1);
                 }
                 let pause = interval / args.groups as u32;
                 let mut next = clock::now();
                 while failure.borrow().is_none() {
-                    for seat in &mut seats {
+                    for (seat, connection) in &mut seats {
                         next = next + pause;
                         timer::sleep_until(next).await;
                         match stop.get() {
-                            false => seat.beat(&args, &mut connection).await?,
-                            true => ask_nothing(&mut connection).await?,
+                            false => seat.beat(&args, connection).await?,
+                            true => ask_nothing(connection).await?,
                         }
                         beats.set(beats.get() + 1);
                     }

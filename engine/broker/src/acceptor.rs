@@ -3,9 +3,11 @@
 use crate::api::dispatch::start as start_request;
 use crate::network::connection;
 use crate::network::memory::HeldAnswer;
+use crate::network::moving::{Moving, Places, Visitor};
 use crate::network::open_files::ConnectionPlace;
 use crate::observe::logging::{warning, warning_of};
-use crate::shard::shard::Shard;
+use crate::shard::shard::{Message, Shard};
+use crate::steering::wanted_by;
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
 use std::cell::{Cell, RefCell};
@@ -13,6 +15,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
+use transport::Stream;
 
 /// See the file's first line.
 pub(crate) struct Acceptor {
@@ -62,6 +65,7 @@ impl Acceptor {
     /// Serves connections until the shard is stopped.
     pub(crate) async fn serve(self: Rc<Self>, shard: &Rc<Shard>) {
         spawn(Rc::clone(&self).rest_silent_for_ever(Rc::clone(shard)));
+        spawn(Rc::clone(&self).take_over_for_ever(Rc::clone(shard)));
         for listener in 0..self.listeners.len() {
             let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
             spawn(async move { accept(&shard, &acceptor, listener).await });
@@ -77,6 +81,52 @@ impl Acceptor {
         self.listeners.iter().for_each(Listener::shutdown);
         for peer in self.peers.borrow().values() {
             peer.socket.shutdown();
+        }
+    }
+
+    /// Looks after a connection from now on; returns its number.
+    fn note(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
+        let number = self.next.replace(self.next.get() + 1);
+        let peer = Peer {
+            unsent: Rc::new(shard.other_answer_memory.hold()),
+            socket: Rc::clone(socket),
+            receives: Cell::new(0),
+            unread: Cell::default(),
+        };
+        self.peers.borrow_mut().insert(number, peer);
+        number
+    }
+
+    /// Serves a connection that was noted, until it ends or another shard has it.
+    async fn attend(
+        &self,
+        shard: &Rc<Shard>,
+        number: u64,
+        stream: Stream,
+        visitor: Visitor,
+        places: Places,
+    ) {
+        let unsent = Rc::clone(&self.peers.borrow()[&number].unsent);
+        let leaves =
+            connection::serve(shard, &stream, visitor, unsent, (wanted_by, start_request)).await;
+        self.peers.borrow_mut().remove(&number);
+        let Some((to, visitor)) = leaves else { return stream.shutdown() };
+        let moving = Moving { stream: stream.pack(), visitor, places };
+        shard.mailbox.send(to, Message::Call(Box::new(|there| there.arrivals.push(moving))));
+    }
+
+    /// Serves the connections that other shards send.
+    async fn take_over_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
+        loop {
+            let Moving { stream, visitor, places } = shard.arrivals.next().await;
+            if shard.stopping.get() {
+                continue;
+            }
+            shard.request_counts().on_moved_here();
+            let stream = stream.unpack(&shard.receive_pool);
+            let number = self.note(&shard, stream.socket());
+            let (me, shard) = (Rc::clone(&self), Rc::clone(&shard));
+            spawn(async move { me.attend(&shard, number, stream, visitor, places).await });
         }
     }
 
@@ -159,31 +209,23 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         continue;
                     }
                 }
-                let number = acceptor.next.replace(acceptor.next.get() + 1);
-                let unsent = Rc::new(shard.other_answer_memory.hold());
-                let peer = Peer {
-                    unsent: Rc::clone(&unsent),
-                    socket: Rc::clone(&socket),
-                    receives: Cell::new(0),
-                    unread: Cell::default(),
-                };
-                acceptor.peers.borrow_mut().insert(number, peer);
-                let place = until_place(shard).await;
+                let number = acceptor.note(shard, &socket);
+                let places = (until_place(shard).await, of_address);
                 let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
                 spawn(async move {
                     let door = &shard.node.config.doors[listener];
                     match door.open(socket, &shard.receive_pool).await {
-                        Ok(open) => {
-                            let (shard, listener) = (Rc::clone(&shard), listener as u16);
-                            connection::serve(shard, listener, open, unsent, start_request).await;
+                        Ok((stream, login)) => {
+                            let visitor =
+                                Visitor { listener: listener as u16, login, unread: Vec::new() };
+                            acceptor.attend(&shard, number, stream, visitor, places).await;
                         }
                         Err(why) => {
                             let from = address.map_or("?".to_owned(), |at| at.to_string());
                             warning_of!(address, "connection from {from} closed: {why}");
+                            acceptor.peers.borrow_mut().remove(&number);
                         }
                     }
-                    acceptor.peers.borrow_mut().remove(&number);
-                    drop((place, of_address));
                 });
             }
             Err(_) if shard.stopping.get() => break,

@@ -23,3 +23,4 @@ mod settings;
 mod shadow;
 mod shard;
 mod sharing;
+mod steering;

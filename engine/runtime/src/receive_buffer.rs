@@ -87,6 +87,17 @@ impl ReceiveBuffer {
         Self { writer: Some(pool.small.take_or_grow()), taken: 0, bulk_lasts: 0 }
     }
 
+    /// One that begins with bytes which were received elsewhere.
+    #[must_use]
+    pub fn with(mut bytes: &[u8], pool: &mut ReceivePool) -> Self {
+        let (mut buffer, total) = (Self::new(pool), bytes.len());
+        while !bytes.is_empty() {
+            buffer.make_room(total, pool);
+            bytes = &bytes[buffer.append(bytes)..];
+        }
+        buffer
+    }
+
     /// Gives its chunk back to the pool, for as long as nothing comes. Nothing may be left in it.
     pub fn rest(&mut self, pool: &mut ReceivePool) {
         assert!(self.bytes().is_empty(), "what was received is taken first");

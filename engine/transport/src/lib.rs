@@ -14,4 +14,4 @@ pub mod tls;
 
 pub use protocol::Protocol;
 pub use renewed::Renewed;
-pub use stream::Stream;
+pub use stream::{PackedStream, Stream};

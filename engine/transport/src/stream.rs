@@ -20,9 +20,40 @@ pub struct Stream {
 
 struct Tls {
     session: RefCell<Session>,
-    /// What came and is not decrypted yet; away while it receives.
-    received: RefCell<Option<ReceiveBuffer>>,
+    received: Received,
+}
+
+/// What came and is not decrypted yet.
+struct Received {
+    /// Away while it receives.
+    buffer: RefCell<Option<ReceiveBuffer>>,
     pool: Rc<RefCell<ReceivePool>>,
+}
+
+impl Received {
+    fn with(bytes: &[u8], pool: Rc<RefCell<ReceivePool>>) -> Self {
+        let buffer = ReceiveBuffer::with(bytes, &mut pool.borrow_mut());
+        Self { buffer: RefCell::new(Some(buffer)), pool }
+    }
+}
+
+/// A stream on its way to another thread.
+pub struct PackedStream {
+    socket: Socket,
+    /// With what came and is not decrypted yet.
+    tls: Option<(Session, Vec<u8>)>,
+}
+
+impl PackedStream {
+    /// The stream, on the thread whose pool this is.
+    #[must_use]
+    pub fn unpack(self, pool: &Rc<RefCell<ReceivePool>>) -> Stream {
+        let tls = self.tls.map(|(session, received)| Tls {
+            session: session.into(),
+            received: Received::with(&received, Rc::clone(pool)),
+        });
+        Stream { socket: Rc::new(self.socket), tls }
+    }
 }
 
 fn broken(error: rustls::Error) -> io::Error {
@@ -46,8 +77,7 @@ impl Stream {
         pool: Rc<RefCell<ReceivePool>>,
     ) -> io::Result<Self> {
         session.set_buffer_limit(None);
-        let received = RefCell::new(Some(ReceiveBuffer::new(&mut pool.borrow_mut())));
-        let tls = Tls { session: RefCell::new(session), received, pool };
+        let tls = Tls { session: RefCell::new(session), received: Received::with(&[], pool) };
         let stream = Self { socket, tls: Some(tls) };
         let tls = stream.tls.as_ref().expect("set above");
         loop {
@@ -135,6 +165,22 @@ impl Stream {
         }
     }
 
+    /// Makes it ready for another thread. Nothing may be under way.
+    ///
+    /// # Panics
+    /// When somebody else has its socket, too.
+    #[must_use]
+    pub fn pack(self) -> PackedStream {
+        let tls = self.tls.map(|Tls { session, received }| {
+            let buffer = received.buffer.borrow();
+            (session.into_inner(), buffer.as_ref().expect("nobody receives now").bytes().to_vec())
+        });
+        PackedStream {
+            socket: Rc::into_inner(self.socket).expect("it is this stream's alone"),
+            tls,
+        }
+    }
+
     /// Ends both directions.
     pub fn shutdown(&self) {
         self.socket.shutdown();
@@ -155,35 +201,35 @@ impl Stream {
     }
 
     async fn receive_more(&self, tls: &Tls) -> io::Result<usize> {
-        let mut buffer = tls.received.borrow_mut().take().expect("one task receives");
-        buffer.make_room(0, &mut tls.pool.borrow_mut());
+        let mut buffer = tls.received.buffer.borrow_mut().take().expect("one task receives");
+        buffer.make_room(0, &mut tls.received.pool.borrow_mut());
         let received = self.socket.receive(&mut buffer, 0).await;
-        *tls.received.borrow_mut() = Some(buffer);
+        *tls.received.buffer.borrow_mut() = Some(buffer);
         received
     }
 
     /// Gives back the memory that it receives in, for as long as nothing comes.
     pub fn rest(&self) {
         if let Some(tls) = &self.tls
-            && let Some(buffer) = &mut *tls.received.borrow_mut()
+            && let Some(buffer) = &mut *tls.received.buffer.borrow_mut()
         {
-            buffer.rest(&mut tls.pool.borrow_mut());
+            buffer.rest(&mut tls.received.pool.borrow_mut());
         }
     }
 
     /// Takes it again after `rest`.
     pub fn wake(&self) {
         if let Some(tls) = &self.tls
-            && let Some(buffer) = &mut *tls.received.borrow_mut()
+            && let Some(buffer) = &mut *tls.received.buffer.borrow_mut()
         {
-            buffer.wake(&mut tls.pool.borrow_mut());
+            buffer.wake(&mut tls.received.pool.borrow_mut());
         }
     }
 }
 
-impl Drop for Tls {
+impl Drop for Received {
     fn drop(&mut self) {
-        if let Some(buffer) = self.received.take() {
+        if let Some(buffer) = self.buffer.take() {
             buffer.retire(&mut self.pool.borrow_mut());
         }
     }
@@ -192,7 +238,7 @@ impl Drop for Tls {
 impl Tls {
     /// Decrypts what came, as far as there is room for it. False: nothing was left to decrypt.
     fn decrypt(&self) -> io::Result<bool> {
-        let mut received = self.received.borrow_mut();
+        let mut received = self.received.buffer.borrow_mut();
         let buffer = received.as_mut().expect("nobody receives now");
         let mut session = self.session.borrow_mut();
         let mut any = false;

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use wire::ApiKey;
 use wire::fetch::{FetchAsk, FetchLimits, put_request};
 use wire::messages::{
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+    HeartbeatRequest, HeartbeatResponse, Message, OffsetCommitPartition, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetCommitTopic,
 };
 
 fn asked(address: &str, request: &[u8]) -> String {
@@ -179,4 +180,53 @@ fn groups_are_told_with_their_lag_and_what_they_work_on() {
     let shown = String::from_utf8(describe.output().unwrap().stdout).unwrap();
     let row: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();
     assert_eq!(row, ["s", "t", "0", "6", "4", "4", "11", "2"], "{shown}");
+}
+
+#[test]
+fn members_come_to_the_shard_of_their_group_and_stay() {
+    const CLIENTS: usize = 40;
+    let free = free_on("127.0.0.10");
+    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let now = |name| value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
+    let beat = |client: &mut common::Client, group: &str| {
+        let asked = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
+        let told: HeartbeatResponse = client.ask(&asked, 4);
+        assert_eq!(told.error_code, model::ErrorCode::UnknownMemberId.code());
+    };
+    // The topic of groups is made with it.
+    beat(&mut broker.client(), "a");
+    let mut clients: Vec<_> = (0..CLIENTS).map(|_| broker.client()).collect();
+    clients.iter_mut().for_each(|client| beat(client, "a"));
+    let (moved, hops) = (now("weir_connections_moved_total"), now("weir_shard_hops_total"));
+    assert!(0.0 < moved && moved < CLIENTS as f64, "{moved}");
+    clients.iter_mut().for_each(|client| beat(client, "a"));
+    assert_eq!(now("weir_shard_hops_total"), hops);
+    // It is in the next partition, of the other shard.
+    clients.iter_mut().for_each(|client| beat(client, "b"));
+    assert_eq!(now("weir_shard_hops_total"), hops + 2.0 * CLIENTS as f64);
+    assert_eq!(now("weir_connections_moved_total"), moved);
+}
+
+#[test]
+fn a_connection_that_moves_loses_no_request_and_no_answer() {
+    let broker = Broker::start(&["--weir.shards", "2"]);
+    let beat = HeartbeatRequest { group_id: "a".to_owned(), ..Default::default() };
+    let _: HeartbeatResponse = broker.client().ask(&beat, 0);
+    for round in 0..40 {
+        // In one piece; every other time behind a request that takes a while.
+        let (mut client, mut frames) = (broker.client(), Vec::new());
+        for number in round % 2..300 {
+            let (start, key) =
+                (frames.len(), if number == 0 { ApiKey::ListGroups } else { ApiKey::Heartbeat });
+            wire::header::begin_request(&mut frames, key, 0, number, "test");
+            if number > 0 {
+                beat.encode(&mut frames, 0);
+            }
+            wire::header::finish_frame(&mut frames, start, 0);
+        }
+        client.send(&frames);
+        for number in round % 2..300 {
+            assert_eq!(client.receive().unwrap()[..4], number.to_be_bytes());
+        }
+    }
 }

@@ -13,7 +13,9 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
             // A peer that never pauses must not keep everything else here from running.
             runtime::yield_now().await;
         }
-        match shard.mailbox.receive().await {
+        let message = shard.mailbox.receive().await;
+        shard.request_counts().on_hop();
+        match message {
             Message::Produce { frame, image, token, proofs, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);
                 produce::append_owned(&shard, frame, image, token, proofs);

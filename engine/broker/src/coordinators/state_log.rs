@@ -201,10 +201,14 @@ pub(crate) async fn partition_for<M: Machine>(
             );
         }
     }
+    known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+/// The same, if the topic is there.
+pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Option<TopicPartition> {
     let image = shard.image();
-    let topic = image.topic(M::TOPIC).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-    let index = index_of(name, topic, shard.node.is_member());
-    topic.partition(index).ok_or(ErrorCode::CoordinatorNotAvailable)
+    let topic = image.topic(M::TOPIC)?;
+    topic.partition(index_of(name, topic, shard.node.is_member()))
 }
 
 /// Runs `body` with the partition that a name lives in, on the shard that owns it.

@@ -6,6 +6,7 @@
 
 use crate::network::answer::Outcome;
 use crate::network::memory::HeldAnswer;
+use crate::network::moving::{Visitor, Wanted};
 use crate::network::request::{Asker, Request};
 use crate::observe::stages::Stage;
 use crate::shard::shard::{RECEIVE_CHUNK_BYTES, Shard};
@@ -62,7 +63,6 @@ struct Pipeline<F> {
     waiting: RefCell<VecDeque<InFlight<F>>>,
     spare: RefCell<Vec<Pin<Box<Option<F>>>>>,
     changed: Notify,
-    read_ended: Cell<bool>,
     /// Bytes of answers to fetches that are made and not sent.
     unsent_fetched: HeldAnswer,
     /// The same of all other answers; whoever looks after connections knows it as well.
@@ -80,46 +80,42 @@ struct Pipeline<F> {
     has_sent: Cell<bool>,
 }
 
-/// Serves a connection until either side ends it; `start` is what begins its requests.
+/// Says where a request wants its connection.
+pub(crate) type Steer = fn(&Shard, ApiKey, &Request) -> Wanted;
+
+/// Serves a connection until either side ends it, or it is to go on at another shard: then says where. `start` is what begins
+/// its requests.
 pub(crate) async fn serve<F: Future<Output = Outcome>>(
-    shard: Rc<Shard>,
-    listener: u16,
-    (stream, login): (Stream, Login),
+    shard: &Rc<Shard>,
+    stream: &Stream,
+    Visitor { listener, login, unread }: Visitor,
     unsent: Rc<HeldAnswer>,
-    start: impl Fn(Rc<Shard>, ApiKey, Request) -> F,
-) {
-    let pipeline = Pipeline {
-        waiting: RefCell::default(),
-        spare: RefCell::default(),
-        changed: Notify::default(),
-        read_ended: Cell::new(false),
-        unsent_fetched: shard.answer_memory.hold(),
-        unsent,
-        fetches: Cell::new(0),
-        joins: Cell::new(0),
-        others: Cell::new(0),
-        has_sent: Cell::new(false),
-        is_sending: Cell::new(false),
-    };
-    let mut buffer = ReceiveBuffer::new(&mut shard.receive_pool.borrow_mut());
+    (steer, start): (Steer, impl Fn(Rc<Shard>, ApiKey, Request) -> F),
+) -> Option<(usize, Visitor)> {
+    let pipeline = Pipeline::new(shard, unsent);
+    let mut buffer = ReceiveBuffer::with(&unread, &mut shard.receive_pool.borrow_mut());
+    let steer = Some(steer).filter(|_| unread.is_empty());
+    drop(unread);
     // Of a connection that was reset the kernel does not know it any more.
     let peer = stream.socket().peer_address();
+    let mut reading = Reading {
+        shard,
+        listener,
+        stream,
+        asker: asker_of(shard, listener, &login),
+        steer,
+        leaves: None,
+        login,
+        peer,
+        pipeline: &pipeline,
+        start: &start,
+        large: None,
+        silent_since: None,
+        slice: Slice::begin(),
+    };
     let ended = {
-        let mut reading = Reading {
-            shard: &shard,
-            listener,
-            stream: &stream,
-            asker: asker_of(&shard, listener, &login),
-            login,
-            peer,
-            pipeline: &pipeline,
-            start: &start,
-            large: None,
-            silent_since: None,
-            slice: Slice::begin(),
-        };
         let mut read = pin!(reading.all(&mut buffer));
-        let mut respond = pin!(respond(&shard, &stream, &pipeline));
+        let mut respond = pin!(respond(shard, stream, &pipeline));
         // Neither side is cancelled by the other: when one ends the socket is shut down, which
         // completes what the other has in flight.
         poll_fn(|cx| {
@@ -136,16 +132,20 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         .await
     };
     if let Some(peer) = peer {
-        work::on_closed(&shard, peer);
+        work::on_closed(shard, peer);
         shard.replica_sessions.end(peer);
     }
     pipeline.until_appended().await;
+    let leaves = reading.leaves.map(|(to, frame)| {
+        let unread = [&frame, buffer.bytes()].concat();
+        (to, Visitor { listener, login: reading.login, unread })
+    });
     buffer.retire(&mut shard.receive_pool.borrow_mut());
     if let Err(why) = ended {
         let name = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         crate::observe::logging::warning_of!(peer, "connection from {name} closed: {why}");
     }
-    stream.shutdown();
+    leaves
 }
 
 /// The side of a connection that reads.
@@ -158,6 +158,10 @@ struct Reading<'a, F, S> {
     peer: Option<SocketAddr>,
     pipeline: &'a Pipeline<F>,
     start: &'a S,
+    /// `None` once it is where it stays.
+    steer: Option<Steer>,
+    /// Where it is to go on, and with which frame.
+    leaves: Option<(usize, SharedBytes)>,
     /// The request that is being received, if it does not fit a receive chunk.
     large: Option<Large>,
     silent_since: Option<Nanos>,
@@ -190,12 +194,11 @@ where
                 Err(_) => break,
             }
         }
-        self.pipeline.read_ended.set(true);
         Ok(())
     }
 
     /// Begins the requests that are there whole. Returns how many bytes the next one takes, 0 if nothing of it is
-    /// there; `None`: the client has gone.
+    /// there; `None`: the client has gone, or the connection leaves.
     async fn begin_whole(&mut self, buffer: &mut ReceiveBuffer) -> Result<Option<usize>, String> {
         let (shard, socket, pipeline) = (self.shard, &**self.stream.socket(), self.pipeline);
         let bytes_max = shard.node.config.request_bytes_max as usize;
@@ -203,7 +206,8 @@ where
             if buffer.bytes().len() < total {
                 return Ok(Some(total));
             }
-            let payload = buffer.take(total).slice(PREFIX_BYTES..total);
+            let frame = buffer.take(total);
+            let payload = frame.slice(PREFIX_BYTES..total);
             if !self.passes(&payload).await? {
                 self.large = None;
                 if !until_room(shard, socket, pipeline, ApiKey::SaslAuthenticate, false).await? {
@@ -213,6 +217,11 @@ where
                 continue;
             }
             let (key, mut request) = self.parse(payload)?;
+            if let Some(to) = self.better_shard(key, &request) {
+                self.leaves = Some((to, frame));
+                return Ok(None);
+            }
+            drop(frame);
             if !until_room(shard, socket, pipeline, key, self.large.is_some()).await? {
                 return Ok(None);
             }
@@ -275,6 +284,21 @@ where
             }
         }
         Ok(false)
+    }
+
+    /// The shard that is to begin this request, and all behind it, if that is another one.
+    fn better_shard(&mut self, key: ApiKey, request: &Request) -> Option<usize> {
+        match self.steer?(self.shard, key, request) {
+            Wanted::At(to) if to != self.shard.id() => {
+                // Else answers would be lost, or memory uncounted. Perhaps with the next one.
+                Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
+            }
+            Wanted::At(_) | Wanted::Here => {
+                self.steer = None;
+                None
+            }
+            Wanted::Anywhere => None,
+        }
     }
 
     fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), String> {
@@ -518,6 +542,26 @@ impl<F: Future<Output = Outcome>> Pipeline<F> {
 }
 
 impl<F> Pipeline<F> {
+    fn new(shard: &Shard, unsent: Rc<HeldAnswer>) -> Self {
+        Self {
+            waiting: RefCell::default(),
+            spare: RefCell::default(),
+            changed: Notify::default(),
+            unsent_fetched: shard.answer_memory.hold(),
+            unsent,
+            fetches: Cell::new(0),
+            joins: Cell::new(0),
+            others: Cell::new(0),
+            has_sent: Cell::new(false),
+            is_sending: Cell::new(false),
+        }
+    }
+
+    /// Whether every request is answered, and the kernel has all of that.
+    fn is_idle(&self) -> bool {
+        self.waiting.borrow().is_empty() && !self.is_sending.get()
+    }
+
     /// Memory for a request's future: that of one before, if there is any.
     fn take_place(&self) -> Pin<Box<Option<F>>> {
         self.spare.borrow_mut().pop().unwrap_or_else(|| Box::pin(None))

@@ -6,6 +6,7 @@ pub(crate) mod answer;
 pub(crate) mod connection;
 pub(crate) mod listeners;
 pub(crate) mod memory;
+pub(crate) mod moving;
 pub(crate) mod open_files;
 pub(crate) mod peers;
 pub(crate) mod request;

@@ -8,21 +8,38 @@ use wire::api_key::APIS;
 /// Keys that are served are below.
 const KEYS: usize = 128;
 
-/// The requests of one shard, by API key.
-pub(crate) struct RequestCounts([AtomicU64; KEYS]);
+/// The requests of one shard, and what other shards have sent it for theirs.
+pub(crate) struct RequestCounts {
+    by_key: [AtomicU64; KEYS],
+    hops: AtomicU64,
+    moved_here: AtomicU64,
+}
+
+/// Only its shard writes: no locked instruction is needed.
+fn count_one(count: &AtomicU64) {
+    count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+}
 
 impl Default for RequestCounts {
     fn default() -> Self {
-        Self([const { AtomicU64::new(0) }; KEYS])
+        Self { by_key: [const { AtomicU64::new(0) }; KEYS], hops: 0.into(), moved_here: 0.into() }
     }
 }
 
 impl RequestCounts {
     /// One more has begun.
     pub(crate) fn begun(&self, key: ApiKey) {
-        let count = &self.0[key as usize];
-        // Only its shard writes: no locked instruction is needed.
-        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        count_one(&self.by_key[key as usize]);
+    }
+
+    /// A message of another shard has come.
+    pub(crate) fn on_hop(&self) {
+        count_one(&self.hops);
+    }
+
+    /// A connection of another shard has.
+    pub(crate) fn on_moved_here(&self) {
+        count_one(&self.moved_here);
     }
 }
 
@@ -32,9 +49,22 @@ pub(crate) fn put_counts(shards: &[RequestCounts], out: &mut String) {
         "# HELP weir_requests_total Requests begun, by API.\n# TYPE weir_requests_total counter\n",
     );
     for api in APIS {
-        let of = |shard: &RequestCounts| shard.0[api.key as usize].load(Ordering::Relaxed);
+        let of = |shard: &RequestCounts| shard.by_key[api.key as usize].load(Ordering::Relaxed);
         let count: u64 = shards.iter().map(of).sum();
         let _ = writeln!(out, "weir_requests_total{{api=\"{}\"}} {count}", api.name);
+    }
+    let sum = |of: fn(&RequestCounts) -> &AtomicU64| -> u64 {
+        shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum()
+    };
+    for (name, about, count) in [
+        ("weir_shard_hops_total", "Messages from one shard to another.", sum(|shard| &shard.hops)),
+        (
+            "weir_connections_moved_total",
+            "Connections that went to the shard which has their work.",
+            sum(|shard| &shard.moved_here),
+        ),
+    ] {
+        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {count}");
     }
 }
 

@@ -6,6 +6,7 @@ use crate::fetching::parked_fetches::ParkedFetches;
 use crate::fetching::replica_sessions::ReplicaSessions;
 use crate::fetching::share::FetchShare;
 use crate::network::memory::{AnswerMemory, RequestMemory};
+use crate::network::moving::Arrivals;
 use crate::network::request::Request;
 use crate::observe::logging::remedy;
 use crate::observe::request_counts::RequestCounts;
@@ -116,6 +117,7 @@ pub(crate) struct Shard {
     pub(crate) node: Arc<Node>,
     pub(crate) mailbox: Rc<Mailbox<Message>>,
     pub(crate) requests: Requests,
+    pub(crate) arrivals: Arrivals,
     pub(crate) receive_pool: Rc<RefCell<ReceivePool>>,
     pub(crate) stopping: Cell<bool>,
     pub(crate) changed: Notify,
@@ -186,6 +188,7 @@ impl Shard {
         let shards = mailbox.shards();
         Rc::new(Self {
             requests: Requests::new(mailbox.shard()),
+            arrivals: Arrivals::default(),
             receive_pool: Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 16))),
             stopping: Cell::new(false),
             changed: Notify::default(),
