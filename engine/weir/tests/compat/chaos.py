@@ -252,7 +252,7 @@ for number in range(TROUBLES):
 for client in clients[:2]:
     client.ends = True
     client.join(150)
-until("a group to the end", lambda: worker.polled >= writer.written(), 120)
+until("a group to the end", lambda: worker.polled >= writer.written(), 120 + Worker.STANDS_STILL_AFTER)
 worker.ends = True
 worker.join(30)
 assert not worker.wrong, f"a group went back: {worker.wrong[:3]}"

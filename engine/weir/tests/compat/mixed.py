@@ -463,7 +463,7 @@ def main():
     transactor.check(lambda: read(ALL, "exact", 3))
     say(f"{len(transactor.committed)} transactions are whole, {len(transactor.aborted)} left no trace")
     for worker in workers:
-        until(f"a {worker.protocol} group to the end", lambda: worker.polled >= writer.written(), 90)
+        until(f"a {worker.protocol} group to the end", lambda: worker.polled >= writer.written(), 90 + Worker.STANDS_STILL_AFTER)
         worker.ends = True
         worker.join(30)
         assert not worker.wrong, f"a {worker.protocol} group went back: {worker.wrong[:3]}"

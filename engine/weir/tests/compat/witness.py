@@ -1,6 +1,10 @@
 """Clients that remember what a cluster told them, and say in the end whether it kept its word."""
 
 import json
+import os
+import shutil
+import subprocess
+import tempfile
 import threading
 import time
 
@@ -154,8 +158,23 @@ class Transactor(threading.Thread):
         assert not aborted & set(seen[0]), "an aborted transaction is there"
 
 
+def native_stacks():
+    """Where each thread of this process is, if there is a gdb."""
+    command = ["gdb", "-batch", "-p", str(os.getpid()), "-ex", "thread apply all backtrace 12"]
+    if not shutil.which("gdb"):
+        return ""
+    # Into a file: nobody here reads a pipe while gdb has the process stopped.
+    with tempfile.TemporaryFile("w+") as told:
+        subprocess.run(command, stdout=told, stderr=subprocess.DEVNULL)
+        told.seek(0)
+        return "".join(line for line in told if line.startswith(("#", "Thread")))
+
+
 class Worker(threading.Thread):
     """A member of a group: it commits how far it is, and never goes back behind that."""
+
+    # librdkafka's own thread tells statistics each second, whatever brokers do; a commit may keep them from being heard for a minute.
+    STANDS_STILL_AFTER = 75
 
     def __init__(self, servers, topic, protocol="classic"):
         super().__init__(daemon=True)
@@ -163,8 +182,24 @@ class Worker(threading.Thread):
         self.servers, self.topic, self.ends, self.committed, self.polled, self.wrong = servers, topic, False, {}, 0, []
 
     def run(self):
+        """Where the client's threads wait for each other (librdkafka's issue 5476) another member takes its place."""
+        while not self.ends:
+            self.heard = time.time()
+            member = threading.Thread(target=self.work, daemon=True)
+            member.start()
+            while member.is_alive() and time.time() < self.heard + self.STANDS_STILL_AFTER:
+                member.join(1)
+            if not member.is_alive():
+                return
+            stacks = native_stacks()
+            if stacks and "pthread_rwlock" not in stacks:
+                self.wrong.append(f"it stands still, and not for a lock of its own:\n{stacks}")
+            say(f"librdkafka's {self.protocol} consumer stands still, and is replaced\n{stacks}")
+
+    def work(self):
         settings = QUIET | {"bootstrap.servers": self.servers, "group.id": f"{self.protocol}-workers", "enable.auto.commit": False}
         settings |= {"session.timeout.ms": 10000} if self.protocol == "classic" else {"group.protocol": self.protocol}
+        settings |= {"statistics.interval.ms": 1000, "stats_cb": lambda _: setattr(self, "heard", time.time())}
         consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
         consumer.subscribe([self.topic])
         while not self.ends:
