@@ -16,7 +16,7 @@ import sys
 import time
 from collections import defaultdict
 
-from witness import Transactor, Worker, Writer, read, say, until
+from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
 WEIR, HOME, TROUBLES, SEED = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
 NODES = (1, 2, 3)
@@ -74,7 +74,7 @@ class Node:
         command += ["--default.replication.factor", "3", "--min.insync.replicas", "2", "--weir.tail.cache.bytes", "16777216"]
         command += ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
         command += ["--replica.selector.class", "RackAwareReplicaSelector", "--broker.session.timeout.ms", "3000"]
-        command += ["--broker.heartbeat.interval.ms", "500", "--replica.lag.time.max.ms", "5000"]
+        command += ["--log.cleaner.backoff.ms", "2000", "--broker.heartbeat.interval.ms", "500", "--replica.lag.time.max.ms", "5000"]
         log = open(f"{self.disk}.log", "a")
         print(f"--- {time.time():.1f}: start", file=log, flush=True)
         self.process = subprocess.Popen(command, stdout=log, stderr=log)
@@ -188,7 +188,13 @@ def is_whole():
 
 def errand(number):
     """What somebody asks of a cluster that is well."""
-    kind = rng.choice(["topic", "elect", "nothing"])
+    kind = rng.choice(["topic", "elect", "move", "nothing"])
+    if kind == "move":
+        # Away from one node, and to all again: the next trouble may meet that half done.
+        for copies in (2, 3):
+            with open(os.path.join(HOME, "plan.json"), "w") as plan:
+                json.dump({"version": 1, "partitions": [{"topic": "kept", "partition": 0, "replicas": rng.sample(NODES, copies)}]}, plan)
+            until("a move", lambda: weir("cluster", "reassign", "execute", plan.name))
     if kind == "topic":
         # Where it is refused because it is there, an answer was lost.
         until("a topic", lambda: f"passing-{number}" in weir("topic", "list") or weir("topic", "create", f"passing-{number}", "--partitions", "3"))
@@ -203,6 +209,8 @@ def check(what):
         near = lambda: read(SERVERS, "written", TOPICS["written"], f"n{node}", within=300)
         writer.check(near, f"{what}, read near {node}")
     transactor.check(lambda: read(SERVERS, "exact", TOPICS["exact"], within=300))
+    left = keeper.check(lambda: read(SERVERS, "kept", 1))
+    say(f"compaction has left {left} of {max(keeper.acknowledged.values())} records, and the last of each key")
 
 
 def end_all():
@@ -219,8 +227,10 @@ for node in NODES:
 for topic, partitions in TOPICS.items():
     until(f"the topic {topic}", lambda: weir("topic", "create", topic, "--partitions", partitions))
 writer, transactor = Writer(SERVERS, "written", TOPICS["written"], 0.01), Transactor(SERVERS, "exact", TOPICS["exact"])
-worker = Worker(SERVERS, "written")
-clients = [writer, transactor, worker]
+compacted = ["cleanup.policy=compact", "segment.ms=3000", "min.cleanable.dirty.ratio=0.01"]
+until("the topic kept", lambda: weir("topic", "create", "kept", *[f"--config={setting}" for setting in compacted]))
+keeper, worker = Keeper(SERVERS, "kept"), Worker(SERVERS, "written")
+clients = [writer, transactor, keeper, worker]
 for client in clients:
     client.start()
 until("records", writer.written)
@@ -249,7 +259,7 @@ for number in range(TROUBLES):
         check(f"after {number + 1} troubles")
         say(f"{writer.written()} acknowledged records are there")
 
-for client in clients[:2]:
+for client in clients[:3]:
     client.ends = True
     client.join(150)
 until("a group to the end", lambda: worker.polled >= writer.written(), 120 + Worker.STANDS_STILL_AFTER)

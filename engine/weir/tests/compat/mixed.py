@@ -22,7 +22,7 @@ from collections import Counter
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from witness import Transactor, Worker, Writer, read, say, until
+from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
 RACKS = {1: "east", 5: "west", 6: "north"}
@@ -285,6 +285,31 @@ def back_to_kafka():
     assert [number for _, number in read(ALL, "deleted", 1, start=50)[0]] == list(range(50, 100))
 
 
+def within_a_gap(kafka, weirs):
+    """Kafka's copy ends where compaction has left nothing at Weir, which leads: it gets on from there."""
+    admin = AdminClient({"bootstrap.servers": KAFKA, "log_level": 0})
+    settings = {"cleanup.policy": "compact", "segment.ms": "1000", "min.cleanable.dirty.ratio": "0"}
+    admin.create_topics([NewTopic("gaps", 1, replica_assignment=[[5, 1]], config=settings)])["gaps"].result(30)
+    keeper = Keeper(ALL, "gaps")
+    keeper.start()
+    until("records at Kafka", lambda: len(keeper.acknowledged) > 10)
+    kafka.kill()
+    end = max(keeper.acknowledged.values())
+    until("a gap", lambda: read(ALL, "gaps", 1)[0][0][0] > end + 5, 120)
+    keeper.ends = True
+    # A copy has batches that stand for its gaps.
+    plan, moves = plan_file("gaps", {0: [6, 5, 1]}), [WEIR, "cluster", "-b", ALL, "reassign"]
+    until("a move", lambda: subprocess.run([*moves, "execute", plan], capture_output=True, timeout=60).returncode == 0)
+    leaders = lambda: AdminClient({"bootstrap.servers": ALL, "log_level": 0}).list_topics("gaps", timeout=10).topics["gaps"].partitions[0]
+    until("the copy of the other Weir", lambda: 6 in leaders().isrs)
+    weirs[5].stop()
+    kafka.start()
+    until("Kafka behind a gap", lambda: 1 in leaders().isrs, 120)
+    weirs[5].start()
+    until("copies after a gap", whole, 120)
+    keeper.check(lambda: read(ALL, "gaps", 1))
+
+
 def write(topic, numbers):
     producer, errors = Producer({"bootstrap.servers": ALL, "acks": "all", "log_level": 0}), []
     for number in numbers:
@@ -384,6 +409,10 @@ def ask_kafkas_tools():
     at = f"127.0.0.1:{WEIRS[5]}"
     features = tool("FeatureCommand", "--bootstrap-server", at, "describe", "--node-id", "5")
     assert re.search(r"metadata.version\s+SupportedMinVersion: 3.7-IV0", features), features
+    versions = tool("BrokerApiVersionsCommand", "--bootstrap-server", at)
+    assert all(f"(id: {node} rack: {rack}" in versions for node, rack in RACKS.items()), versions
+    endpoints = tool("ClusterTool", "list-endpoints", "--bootstrap-server", at)
+    assert all(str(port) in endpoints for port in WEIRS.values()), endpoints
     assert "LeaderId" in tool("MetadataQuorumCommand", "--bootstrap-server", at, "describe", "--status")
     # It ends by itself only where copies differ.
     options = ["--broker-list", ALL, "--topics-include", TOPIC, "--time", "-2", "--report-interval-ms", "500"]
@@ -482,6 +511,10 @@ def main():
             writer.check(by_rack, f"led by {leader}, read from {near}")
     say(f"{writer.written() + mover.written()} acknowledged records are there, whoever leads and whoever is read from")
     ask_kafkas_tools()
+    # Weir compacts while Kafka is away, and so needs other controllers.
+    if controllers:
+        within_a_gap(kafka, weirs)
+        say("Kafka gets on from within a gap that compaction has left")
     unclean(kafka, weirs[5])
     say("Weir gives up what an unclean leader lacks, and gets back from it what has rotted")
     for weir in weirs.values():

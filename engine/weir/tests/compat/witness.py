@@ -94,6 +94,38 @@ class Writer(threading.Thread):
             )
 
 
+class Keeper(threading.Thread):
+    """Writes rising numbers under a few keys of a compacted topic."""
+
+    KEYS = 50
+
+    def __init__(self, servers, topic):
+        super().__init__(daemon=True)
+        self.servers, self.topic, self.ends, self.acknowledged = servers, topic, False, {}
+
+    def told(self, error, message):
+        if not error:
+            self.acknowledged[int(message.key())] = int(message.value())
+
+    def run(self):
+        producer, number = Producer(QUIET | {"bootstrap.servers": self.servers, "enable.idempotence": True, "max.in.flight": 1}), 0
+        while not self.ends:
+            number += 1
+            producer.produce(self.topic, str(number), key=str(number % self.KEYS), partition=0, on_delivery=self.told)
+            producer.poll(0)
+            time.sleep(0.05)
+        producer.flush(130)
+
+    def check(self, read):
+        """Of each key the last number is there that was acknowledged, or a later one. Returns how many records are left."""
+        before = dict(self.acknowledged)
+        found = read()[0]
+        last = {number % self.KEYS: number for _, number in found}
+        lost = {key: number for key, number in before.items() if last.get(key, 0) < number}
+        assert not lost, f"{self.topic} lost the last records of keys: {lost}"
+        return len(found)
+
+
 class Transactor(threading.Thread):
     """Writes each number to all partitions in a transaction, or to none."""
 
