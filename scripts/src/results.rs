@@ -342,6 +342,13 @@ fn of_stages(dir: &Path) -> Result<String, String> {
         let name = stage["stage"].as_str().unwrap_or_default();
         stages.push(format!("{name} {}", shown(&stage["latency"])));
     }
+    let tail_of = |name: &str| {
+        let mut all = run["broker_stages"].as_array().into_iter().flatten();
+        all.find(|stage| stage["stage"] == name)?["latency"]["p99.9_ms"].as_f64()
+    };
+    if let (Some(produce), Some(sync)) = (tail_of("produce"), tail_of("sync")) {
+        stages.push(format!("at p99.9 a produce takes {:.2} more than a sync", produce - sync));
+    }
     Ok(format!("p99 / p99.9 in ms: {}", stages.join("; ")))
 }
 
