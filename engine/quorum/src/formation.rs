@@ -129,7 +129,9 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
 /// The cluster and its voters, by what all have told; `None`: not yet.
 fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
     let me = node.me();
-    if let Some(cluster) = found.iter().find(|told| !told.cluster_id.is_empty()) {
+    let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
+    let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
+    if let Some(cluster) = clusters.clone().find(is_own) {
         let mut voters = cluster.voters.clone();
         // With a disk that nobody knows it must not take itself for who has voted before.
         voters.retain(|voter| voter.id != me.id || voter.directory_id != TopicId::ZERO);
@@ -137,6 +139,13 @@ fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>
     }
     if found.len() < node.settings.servers.len() {
         return Ok(None);
+    }
+    if let Some(other) = clusters.next() {
+        return Err(format!(
+            "log.dirs has records of another cluster than {}, which the controllers are of: name the right ones, or give \
+             an empty directory",
+            other.cluster_id
+        ));
     }
     let mut voters: Vec<VoterAt> = found.into_iter().flat_map(|told| told.voters).collect();
     voters.sort();

@@ -758,3 +758,32 @@ fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
     joined.until_it_says("is not this program any more").0.wait().unwrap();
     join(other.controllers[0], 2).until_it_says("belongs to a member of cluster");
 }
+
+#[test]
+fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
+    let Some(small) = Mounted::tmpfs(1 << 20) else { return };
+    let mut broker = alone_with_a_record();
+    let _ = broker.child.kill();
+    let _ = broker.child.wait();
+    // There is room for who the controller is and has voted for, and none for its log.
+    let ballast = small.0.path().join("ballast");
+    let (elsewhere, log) = (broker.dir.path().join("metadata"), "00000000000000000000.log");
+    let dir = elsewhere.join("__cluster_metadata-0");
+    std::fs::create_dir_all(&dir).unwrap();
+    std::fs::write(small.0.path().join(log), "").unwrap();
+    std::os::unix::fs::symlink(small.0.path().join(log), dir.join(log)).unwrap();
+    assert!(std::fs::write(&ballast, vec![0; 2 << 20]).is_err());
+    let [data, metadata] = [("log.dirs", broker.dir.path()), ("metadata.log.dir", &elsewhere)]
+        .map(|(name, path)| format!("--{name}={}", path.display()));
+    let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
+    let mut command = weir(&[BEGINS[0], BEGINS[1], listeners, &data, &metadata]);
+    broker.child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(broker.child.stderr.take().unwrap()).lines();
+    for _ in 0..3 {
+        assert!(lines.any(|line| line.unwrap().contains("the controller waits")));
+    }
+    let _ = broker.child.kill();
+    std::fs::remove_file(ballast).unwrap();
+    broker.kill_and_start_with(&[BEGINS[0], BEGINS[1], &metadata]);
+    assert!(has_its_record(&broker));
+}

@@ -45,6 +45,10 @@ pub(super) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
     loop {
         match try_to_register(shard, incarnation, previous_epoch).await {
             Ok(Ok(epoch)) => {
+                // Before anything comes into the directories, and no sooner: a node that brings its topics into a cluster
+                // brings them again at each start until that has committed them.
+                let put = notes::put(&dirs(shard), MEMBER_OF, shard.node.cluster_id()).await;
+                put.map_err(|error| error.to_string())?;
                 // Only now: the controllers have heard of what was lost before. It holds after a crash, too, for a replica
                 // counts with what it has synced; `see_durability` takes it back.
                 // Without a journal a start cannot tell rot from an end that was torn.
@@ -151,8 +155,12 @@ async fn try_to_register(
 ) -> Result<Result<i64, String>, String> {
     let node = &shard.node;
     let (_, cluster_id) = controllers::find(shard).await?;
-    if let Err(why) = belong_to(shard, &cluster_id).await {
-        return Ok(Err(why));
+    let own = node.member_of.get_or_init(|| cluster_id.clone());
+    if *own != cluster_id {
+        return Ok(Err(format!(
+            "log.dirs belongs to a member of cluster {own}, and the controllers are those of cluster {cluster_id}: \
+             name the right ones, or give this broker an empty directory"
+        )));
     }
     let listener = |served: &crate::shard::node::ServedListener| RegisteredListener {
         name: served.name.clone(),
@@ -201,21 +209,6 @@ async fn try_to_register(
         )),
         error => Err(format!("{}: {}", error.name(), error.meaning())),
     }
-}
-
-/// Notes whose member the directories are, before anything comes into them.
-async fn belong_to(shard: &Shard, cluster_id: &str) -> Result<(), String> {
-    let dirs = dirs(shard);
-    let known = notes::noted(&dirs, MEMBER_OF).await.map_err(|error| error.to_string())?;
-    if let Some(known) = known.filter(|known| known != cluster_id) {
-        return Err(format!(
-            "log.dirs belongs to a member of cluster {known}, and the controllers are those of cluster {cluster_id}: \
-             name the right ones, or give this broker an empty directory"
-        ));
-    }
-    notes::put(&dirs, MEMBER_OF, cluster_id).await.map_err(|error| error.to_string())?;
-    let _ = shard.node.member_of.set(cluster_id.to_owned());
-    Ok(())
 }
 
 /// Tells the controller that the broker lives, for ever, and does what it says.

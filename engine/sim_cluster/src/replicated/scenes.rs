@@ -717,6 +717,24 @@ fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
 }
 
 #[test]
+fn a_controller_without_its_log_does_not_join_another_cluster() {
+    let mut run = calmed(Run::new(0, true));
+    (0..2).for_each(|number| run.world.kill(run.members[number].machine));
+    (0..2).for_each(|number| run.members[number].disk.lose(Path::new("/metadata")));
+    run.members[0].disk.lose(Path::new("/data"));
+    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
+    run.start(1);
+    run.world.run_for(Duration::from_secs(1));
+    run.start(2);
+    run.world.run_for(Duration::from_secs(1));
+    run.world.kill(run.members[1].machine);
+    let (disk, kept) =
+        (&run.members[1].disk, Path::new("/metadata/__cluster_metadata-0/controller.json"));
+    let text: Vec<u8> = (0..).map_while(|at| disk.byte_at(kept, at)).collect();
+    assert!(String::from_utf8(text).unwrap().contains(r#""cluster_id": """#));
+}
+
+#[test]
 fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
     let mut run = calmed(Run::new(0, true));
     // How far its log is whole is noted once a minute.
