@@ -111,7 +111,7 @@ enum Verb {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Three nodes with a network and disks of their own, and one trouble after the other: kills, cut links, full disks
+    /// Three nodes with a network and disks of their own, and one trouble after the other: kills, power cuts, cut links, full disks
     /// and lost ones (needs root)
     Chaos {
         /// How many troubles; some 600 an hour

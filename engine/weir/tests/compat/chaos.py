@@ -6,11 +6,13 @@ In the end what was acknowledged with acks=all is there, once, in its order, who
 """
 
 import atexit
+import fcntl
 import json
 import os
 import random
 import shutil
 import signal
+import struct
 import subprocess
 import sys
 import time
@@ -24,6 +26,8 @@ CLIENTS = "10.77.0.254"
 SERVERS = ",".join(f"10.77.0.{node}:9092" for node in NODES)
 # Frames to it reach nobody: so packets vanish, as in a network that is cut.
 NOBODY = "02:00:00:00:00:fe"
+# EXT4_IOC_SHUTDOWN, without writing the file system's journal: nothing more reaches the device.
+SHUT_DOWN, AT_ONCE = 0x8004587D, 2
 TOPICS = {"written": 3, "exact": 3}
 rng = random.Random(SEED)
 
@@ -39,6 +43,8 @@ def weir(*arguments):
 
 
 def make_network():
+    # What is unmounted here goes from the nodes' namespaces, too.
+    run("mount", "--make-rshared", "/")
     os.makedirs("/run/netns", exist_ok=True)
     run("mount", "-t", "tmpfs", "none", "/run/netns")
     run("ip", "link", "set", "lo", "up")
@@ -63,8 +69,24 @@ class Node:
         with open(f"{self.disk}.ext4", "wb") as image:
             image.truncate(2 << 30)
         run("mkfs.ext4", "-q", "-m", "0", f"{self.disk}.ext4")
-        run("mount", "-o", "loop", f"{self.disk}.ext4", self.disk)
+        os.makedirs(f"{self.disk}.memory")
+        self.mount()
         self.start()
+
+    def mount(self):
+        run("mount", "-o", "loop", f"{self.disk}.ext4", self.disk)
+        run("mount", "-t", "tmpfs", "none", f"{self.disk}.memory")
+
+    def cut_power(self):
+        """Its memory is gone, and what its kernel had not written."""
+        self.signal(signal.SIGSTOP)
+        root = os.open(self.disk, os.O_RDONLY)
+        fcntl.ioctl(root, SHUT_DOWN, struct.pack("I", AT_ONCE))
+        os.close(root)
+        self.kill()
+        for place in (self.disk, f"{self.disk}.memory"):
+            until(f"{place} unmounted", lambda: run("umount", place))
+        self.mount()
 
     def start(self):
         controllers = ",".join(f"10.77.0.{node}:9093" for node in NODES)
@@ -74,6 +96,7 @@ class Node:
         command += ["--default.replication.factor", "3", "--min.insync.replicas", "2", "--weir.tail.cache.bytes", "16777216"]
         command += ["--offsets.topic.num.partitions", "4", "--transaction.state.log.num.partitions", "4"]
         command += ["--replica.selector.class", "RackAwareReplicaSelector", "--broker.session.timeout.ms", "3000"]
+        command += ["--weir.tail.shared", f"{self.disk}.memory"]
         command += ["--log.cleaner.backoff.ms", "2000", "--broker.heartbeat.interval.ms", "500", "--replica.lag.time.max.ms", "5000"]
         log = open(f"{self.disk}.log", "a")
         print(f"--- {time.time():.1f}: start", file=log, flush=True)
@@ -130,6 +153,9 @@ def trouble(kind, node):
     if kind == "kill":
         machine.kill()
         return machine.start
+    if kind == "power cut":
+        machine.cut_power()
+        return machine.start
     if kind == "stop":
         machine.stop()
         return machine.start
@@ -161,7 +187,7 @@ def trouble(kind, node):
 
 
 KINDS = ["kill"] * 4 + ["pause", "pause", "stop", "wipe", "full disk", "kill all", "cut from its peers", "cut from all"]
-KINDS += ["cut from one", "speaks to nobody", "hears nobody"]
+KINDS += ["power cut", "power cut", "cut from one", "speaks to nobody", "hears nobody"]
 
 
 def rows(*arguments):
