@@ -14,9 +14,12 @@ impl TopicId {
     /// "No id": what old versions and unknown topics carry.
     pub const ZERO: Self = Self([0; 16]);
 
-    /// A version-4 UUID made of 16 random bytes.
+    /// A version-4 UUID made of 16 random bytes. Its text begins with no dash: command lines would take it for an option.
     #[must_use]
     pub fn from_random(mut bytes: [u8; 16]) -> Self {
+        if BASE64_URL[usize::from(bytes[0] >> 2)] == b'-' {
+            bytes[0] ^= 0x80;
+        }
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
         Self(bytes)
@@ -230,6 +233,14 @@ mod tests {
         assert!(topic_name_is_valid("a.b_c-9"));
         for bad in ["", ".", "..", "a b", "ä", &"x".repeat(250)] {
             assert!(!topic_name_is_valid(bad), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn no_fresh_id_looks_like_an_option() {
+        for byte in 0..=u8::MAX {
+            let text = TopicId::from_random([byte; 16]).to_string();
+            assert!(!text.starts_with('-'), "{text}");
         }
     }
 }
