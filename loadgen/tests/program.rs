@@ -220,6 +220,19 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
 }
 
 #[test]
+fn a_node_that_cannot_start_is_told_and_not_waited_for() {
+    let _machine = MACHINE.read();
+    let (dir, data) = (temporary(), temporary());
+    std::fs::write(data.path().join("3"), "no directory").unwrap();
+    let output = loadgen(&["--brokers", "3", "--data-dir", data.path().to_str().unwrap()], &dir);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && said.contains("cannot start the embedded broker"),
+        "{said}"
+    );
+}
+
+#[test]
 fn a_stall_of_known_length_is_told_as_it_was() {
     let _machine = MACHINE.write();
     let dir = temporary();

@@ -29,6 +29,8 @@ const OWN_SETTINGS: [[&str; 2]; 3] = [
 const LISTENERS: &str = "listeners";
 /// As many copies as Kafka's clusters mostly have.
 const COPIES_MAX: usize = 3;
+/// Below those that Linux hands out by itself: it would give one to another socket before a node listens there.
+const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// Becomes the broker if this process was started as one.
 pub(crate) fn serve_if_asked() -> Option<ExitCode> {
@@ -68,11 +70,16 @@ fn cannot(why: impl std::fmt::Display) -> Failure {
 
 /// Ports that nobody has at the moment.
 fn free_ports(count: usize) -> Result<Vec<u16>, Failure> {
-    let any = SocketAddr::from(([127, 0, 0, 1], 0));
-    let bound: std::io::Result<Vec<Listener>> =
-        (0..count).map(|_| Listener::bind(any, false)).collect();
-    let port = |listener: &Listener| listener.local_address().map(|address| address.port());
-    bound.map_err(cannot)?.iter().map(port).collect::<Result<_, _>>().map_err(cannot)
+    // Loadgens that start together look in different places.
+    let first = std::process::id() as usize * 101 % PORTS.len();
+    let is_free =
+        |port: &u16| Listener::bind(SocketAddr::from(([127, 0, 0, 1], *port)), false).is_ok();
+    let all = PORTS.cycle().skip(first).take(PORTS.len());
+    let ports: Vec<u16> = all.filter(is_free).take(count).collect();
+    if ports.len() < count {
+        return Err(cannot(format!("fewer than {count} of the ports {PORTS:?} are free")));
+    }
+    Ok(ports)
 }
 
 /// Where a node has its own listeners, and where the others find them.
@@ -183,11 +190,7 @@ impl EmbeddedCluster {
             begun.push((child, path, settings));
         }
         // They find each other only once all of them are there.
-        let wait = |(child, path, settings): (Child, PathBuf, Vec<String>)| {
-            let (child, address, metrics) = until_ready(child, &settings)?;
-            Ok(Broker { child, address, metrics, settings, path })
-        };
-        let brokers = begun.into_iter().map(wait).collect::<Result<_, Failure>>()?;
+        let brokers = until_all_ready(begun)?;
         Ok(Self { brokers, path, temporary, links: doors.map(|doors| doors.links) })
     }
 
@@ -250,20 +253,20 @@ impl EmbeddedCluster {
     /// Starts one again on the same data and address.
     pub(crate) fn start_again(&mut self, which: usize) -> Result<(), Failure> {
         let child = self.begin_again(which)?;
-        self.wait_for(which, child)
+        let broker = &mut self.brokers[which];
+        (broker.child, _, broker.metrics) = until_ready(child, &broker.settings)?;
+        Ok(())
     }
 
     /// The same with all of them, which wait for each other.
     pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
-        let begun = (0..self.brokers.len()).map(|which| self.begin_again(which));
-        let begun: Vec<Child> = begun.collect::<Result<_, _>>()?;
-        begun.into_iter().enumerate().try_for_each(|(which, child)| self.wait_for(which, child))
-    }
-
-    fn wait_for(&mut self, which: usize, child: Child) -> Result<(), Failure> {
-        let broker = &mut self.brokers[which];
-        let (child, _, metrics) = until_ready(child, &broker.settings)?;
-        (broker.child, broker.metrics) = (child, metrics);
+        let mut begun = Vec::new();
+        for which in 0..self.brokers.len() {
+            let child = self.begin_again(which)?;
+            let Broker { path, settings, .. } = &self.brokers[which];
+            begun.push((child, path.clone(), settings.clone()));
+        }
+        self.brokers = until_all_ready(begun)?;
         Ok(())
     }
 
@@ -303,6 +306,32 @@ fn begin(data: &Path, settings: &[String]) -> Result<Child, Failure> {
         .process_group(0)
         .spawn()
         .map_err(cannot)
+}
+
+/// Waits for all at once: if one ends, the others would wait for it for ever.
+fn until_all_ready(begun: Vec<(Child, PathBuf, Vec<String>)>) -> Result<Vec<Broker>, Failure> {
+    let pids: Vec<u32> = begun.iter().map(|(child, ..)| child.id()).collect();
+    let (tell, told) = std::sync::mpsc::channel();
+    for (at, (child, path, settings)) in begun.into_iter().enumerate() {
+        let tell = tell.clone();
+        let wait = move || {
+            let ready = until_ready(child, &settings);
+            let broker =
+                |(child, address, metrics)| Broker { child, address, metrics, settings, path };
+            let _ = tell.send((at, ready.map(broker)));
+        };
+        runtime::thread::spawn("broker-start", None, wait).map_err(cannot)?;
+    }
+    drop(tell);
+    let mut ready = std::collections::BTreeMap::new();
+    for (at, broker) in told {
+        if broker.is_err() {
+            let others = pids.iter().filter(|pid| **pid != pids[at]);
+            others.for_each(|pid| runtime::process::terminate(*pid));
+        }
+        ready.insert(at, broker?);
+    }
+    Ok(ready.into_values().collect())
 }
 
 /// The process, where it listens, and where it tells Prometheus.
