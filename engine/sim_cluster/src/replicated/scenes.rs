@@ -251,13 +251,19 @@ async fn given_to(leaders: &mut Leaders, member: &str, topic_id: TopicId, index:
     partitions.map(|one| one.acquired_records.len()).sum()
 }
 
-#[test]
-fn every_leader_follows_a_share_group_that_is_reset() {
+/// With the topics that their coordinators need.
+fn calm_with_share_groups() -> Run {
     let mut run = calm();
     for topic in ["__consumer_offsets", "__share_group_state"] {
         assert!(run.model().create(topic, 1, 3, 2));
     }
     run.until_whole_for(Duration::from_millis(600));
+    run
+}
+
+#[test]
+fn every_leader_follows_a_share_group_that_is_reset() {
+    let mut run = calm_with_share_groups();
     run.visit(async |mut leaders| {
         for index in 0..3 {
             leaders.produce(WIDE, index, -1, &one_record(0)).await.unwrap();
@@ -281,11 +287,7 @@ fn every_leader_follows_a_share_group_that_is_reset() {
 
 #[test]
 fn who_is_in_no_share_group_leaves_no_state_at_any_leader() {
-    let mut run = calm();
-    for topic in ["__consumer_offsets", "__share_group_state"] {
-        assert!(run.model().create(topic, 1, 3, 2));
-    }
-    run.until_whole_for(Duration::from_millis(600));
+    let mut run = calm_with_share_groups();
     run.visit(async |mut leaders| {
         for index in 0..3 {
             given_to(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
