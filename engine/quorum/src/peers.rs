@@ -249,14 +249,26 @@ pub(crate) async fn follow(node: Rc<Node>) {
             peer.map(Some).or_else(|| node.is_stopping().then_some(None))
         };
         let Some(leader) = node.changed.until(leader).await else { return };
-        match Connection::open(&leader.address(), &settings(&node)).await {
-            Ok(mut connection) => while fetch(&node, &leader, &mut connection).await.is_ok() {},
-            Err(_) => {
+        let (address, settings) = (leader.address(), settings(&node));
+        match while_it_leads(&node, Connection::open(&address, &settings)).await {
+            Some(Ok(mut connection)) => {
+                while fetch(&node, &leader, &mut connection).await.is_ok() {}
+            }
+            None => {}
+            Some(Err(_)) => {
                 node.vote(|voter, now| voter.on_gone(NodeId(leader.id), now));
             }
         }
         timer::sleep(PACE).await;
     }
+}
+
+/// Waits for something of who leads now; `None`: it leads no more. The next one resigns unless it is followed soon, and one that
+/// is silent keeps others waiting for longer.
+async fn while_it_leads<T>(node: &Node, asked: impl Future<Output = T>) -> Option<T> {
+    let leader = node.leader();
+    let replaced = node.changed.until(|| (node.leader() != leader).then_some(None));
+    runtime::race(async { Some(asked.await) }, replaced).await
 }
 
 /// Waits until the disk has the whole log; false: this controller ends.
@@ -298,7 +310,8 @@ async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Re
     };
     let version = connection.version(ApiKey::Fetch, 17)?;
     let patience = Duration::from_millis(node.settings.fetch_timeout_ms).min(ANSWER_WITHIN);
-    let answer: LogFetchResponse = connection.ask_within(&request, version, patience).await?;
+    let answer = while_it_leads(node, connection.ask_within(&request, version, patience)).await;
+    let answer: LogFetchResponse = answer.ok_or("another node leads")??;
     let told = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
     if node.leader() != (leads, epoch) {
