@@ -8,7 +8,7 @@ use metadata::features::{
 use metadata::in_force::SettingValues;
 use metadata::topic_settings;
 use std::collections::BTreeMap;
-use wire::metadata_records::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
+use wire::metadata_records::{ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord};
 
 /// The levels of features that a new cluster has: the lowest with which everything works, so that brokers of Apache Kafka
 /// from 4.2 on may join.
@@ -105,6 +105,11 @@ impl Controller {
     /// Takes over what there was before the cluster.
     pub fn begin_with(&mut self, records: Vec<MetadataRecord>) {
         self.write(records);
+    }
+
+    /// Writes a record that changes nothing: once it is committed, no other controller had taken over before now.
+    pub fn confirm(&mut self) {
+        self.write([MetadataRecord::NoOpRecord(NoOpRecord {})]);
     }
 
     /// What is known, with all that was decided.

@@ -27,9 +27,33 @@ pub(crate) trait Decided: Message {
     fn put_back(_: &mut Self::Answer, _: Withheld<Self::Answer>) {}
 }
 
+/// Whether clients may ask for it, too, each for what it may.
+pub(crate) fn is_of_clients(key: ApiKey) -> bool {
+    let is_in_part = matches!(
+        key,
+        ApiKey::ApiVersions
+            | ApiKey::DescribeCluster
+            | ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+    );
+    is_in_part || to_cluster(key).is_some()
+}
+
 /// Has the active controller decide, and answers once that is committed.
 pub(crate) async fn decide<R: Decided>(node: &Node, asked: &R) -> R::Answer {
-    match node.decide(|controller| asked.decide(controller, node)) {
+    let decide = |controller: &mut Controller| {
+        let before = controller.end();
+        let answer = asked.decide(controller, node);
+        // "That is so already" would be said also by one whom the others have replaced. Brokers name their epochs.
+        if controller.end() == before && is_of_clients(R::KEY) && !node.peers().is_empty() {
+            controller.confirm();
+        }
+        answer
+    };
+    match node.decide(decide) {
         Some((answer, end)) if node.until_committed(end).await => answer,
         _ => asked.refused(ErrorCode::NotController.code()),
     }

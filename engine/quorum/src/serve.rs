@@ -4,7 +4,7 @@ use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
 use crate::files::Files;
 use crate::kept::{self, Identity};
 use crate::node::{Handle, Node, Settings, now_ms};
-use crate::requests::{decide, decide_for};
+use crate::requests::{decide, decide_for, is_of_clients};
 use crate::visitors::Visitor;
 use crate::voters::key;
 use crate::{changes, describe, disk, formation, peers, place};
@@ -237,21 +237,6 @@ async fn answer_one(
 /// Whether somebody is a node of the cluster, and may ask what only those ask.
 fn is_node(node: &Node, who: &Who) -> bool {
     node.settings.guard.as_ref().is_none_or(|guard| guard.super_users.contains(&who.principal))
-}
-
-/// Whether clients may ask for it, too, each for what it may.
-fn is_of_clients(key: ApiKey) -> bool {
-    let is_in_part = matches!(
-        key,
-        ApiKey::ApiVersions
-            | ApiKey::DescribeCluster
-            | ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::CreatePartitions
-            | ApiKey::AlterConfigs
-            | ApiKey::IncrementalAlterConfigs
-    );
-    is_in_part || to_cluster(key).is_some()
 }
 
 fn read<M: Message>(mut body: Reader<'_>, version: i16) -> Result<M, WireError> {

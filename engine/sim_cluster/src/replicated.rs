@@ -5,6 +5,8 @@
 //! goes back.
 
 #[cfg(test)]
+mod controller_scenes;
+#[cfg(test)]
 mod scenes;
 
 use crate::administrator::{Administrator, Wanted};
@@ -16,7 +18,7 @@ use crate::visitors::{
     Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
     write_in_order, write_in_transactions,
 };
-use crate::{kafka_follower, movers};
+use crate::{kafka_follower, movers, operators};
 use broker::config::Config;
 use broker::server::{self, Means};
 use model::{BrokerId, TopicId};
@@ -104,7 +106,7 @@ fn run_under(seed: u64, own: bool) -> Outcome {
     let mut run = Run::new(seed, own);
     let began = run.world.now();
     run.set_up();
-    run.start_clients();
+    run.start_clients(own && seed.is_multiple_of(3));
     if let (Controllers::Model(node), 3) = (run.controllers.clone(), seed % 4) {
         let shared = Rc::clone(&run.shared);
         shared.senders.set(shared.senders.get() + 1);
@@ -354,7 +356,7 @@ impl Run {
         lines.chain([format!("{:?}", controller.cluster.brokers)]).collect()
     }
 
-    fn start_clients(&mut self) {
+    fn start_clients(&mut self, with_operators: bool) {
         let shared = Rc::clone(&self.shared);
         shared.senders.set(7);
         shared.others.set(3);
@@ -362,6 +364,9 @@ impl Run {
         self.world.start(self.client, move || async move {
             for broker in (1..=shared.brokers.get()).filter(|_| has_moves) {
                 spawn(movers::move_on(Rc::clone(&shared), (address_of(broker), 9092).into()));
+            }
+            if with_operators {
+                operators::start(&shared);
             }
             spawn(write(Rc::clone(&shared), 1, -1));
             spawn(write(Rc::clone(&shared), 2, -1));

@@ -15,6 +15,7 @@ fn quorum_guarantees_hold() {
             total.bits_flipped > 0 && total.disks_full > 0 && total.disks_failed > 0,
             "{total:?}"
         );
+        assert!(total.topics_made > 10 && total.topics_deleted > 5, "{total:?}");
         assert!(total.kills > 30 && total.power_cuts > 20 && total.stops > 10, "{total:?}");
     }
 }

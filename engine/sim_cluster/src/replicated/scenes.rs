@@ -9,14 +9,14 @@ use wire::messages::*;
 use wire::{ApiKey, fetch, produce};
 
 /// The partition of this number is led by the broker of the next, at first.
-const WIDE: &str = TOPICS[0].0;
+pub(super) const WIDE: &str = TOPICS[0].0;
 
 /// Three brokers to which nothing happens by chance.
 fn calm() -> Run {
     calmed(Run::new(0, false))
 }
 
-fn calmed(mut run: Run) -> Run {
+pub(super) fn calmed(mut run: Run) -> Run {
     run.shared.phase.set(Phase::Ending);
     run.set_up();
     run.until_whole_for(Duration::from_millis(200));
@@ -29,7 +29,7 @@ impl Run {
         node.controller.borrow_mut()
     }
 
-    fn peer_of(&self, broker: i32) -> Peer {
+    pub(super) fn peer_of(&self, broker: i32) -> Peer {
         Peer::at(&self.shared, (address_of(broker), 9092).into())
     }
 
@@ -48,7 +48,10 @@ impl Run {
         found.take().expect("it has ended")
     }
 
-    fn visit<T: 'static>(&mut self, client: impl AsyncFnOnce(Leaders) -> T + 'static) -> T {
+    pub(super) fn visit<T: 'static>(
+        &mut self,
+        client: impl AsyncFnOnce(Leaders) -> T + 'static,
+    ) -> T {
         self.visit_while(client, |_| ())
     }
 
@@ -678,82 +681,6 @@ fn a_late_answer_of_who_led_before_is_not_taken() {
     let told: DescribeLogDirsResponse = run.visit(async move |_| peer.ask(&all, 2).await.unwrap());
     let partitions = told.results[0].topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|one| one.partition_size).sum::<i64>(), one_record(0).len() as i64);
-}
-
-#[test]
-fn no_cluster_begins_over_the_records_of_one_whose_metadata_is_away() {
-    let mut run = calmed(Run::new(0, true));
-    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
-    let before = run.read_all();
-    let start_all = |run: &mut Run| {
-        (0..3).for_each(|number| run.world.kill(run.members[number].machine));
-        (1..=3).for_each(|broker| run.start(broker));
-        run.world.run_for(Duration::from_secs(3));
-    };
-    run.settings = vec![("metadata.log.dir", "/not-mounted".to_owned())];
-    start_all(&mut run);
-    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
-    assert!(why.contains("has its metadata"), "{why}");
-    run.settings.clear();
-    start_all(&mut run);
-    assert_eq!(run.read_all(), before);
-}
-
-#[test]
-fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
-    let mut run = calmed(Run::new(0, true));
-    run.world.kill(run.members[0].machine);
-    ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
-    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
-    run.start(1);
-    run.world.run_for(Duration::from_secs(2));
-    run.world.kill(run.members[1].machine);
-    run.start(2);
-    run.world.run_for(Duration::from_secs(5));
-    assert!(run.members.iter().all(|member| member.ended.borrow().is_none()));
-    let mut peer = run.peer_of(2);
-    let asked = DescribeClusterRequest::default();
-    let told: DescribeClusterResponse =
-        run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
-    assert_eq!(told.brokers.iter().map(|one| one.broker_id).collect::<Vec<_>>(), [2, 3]);
-}
-
-#[test]
-fn a_controller_without_its_log_does_not_join_another_cluster() {
-    let mut run = calmed(Run::new(0, true));
-    (0..2).for_each(|number| run.world.kill(run.members[number].machine));
-    (0..2).for_each(|number| run.members[number].disk.lose(Path::new("/metadata")));
-    run.members[0].disk.lose(Path::new("/data"));
-    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
-    run.start(1);
-    run.world.run_for(Duration::from_secs(1));
-    run.start(2);
-    run.world.run_for(Duration::from_secs(1));
-    run.world.kill(run.members[1].machine);
-    let (disk, kept) =
-        (&run.members[1].disk, Path::new("/metadata/__cluster_metadata-0/controller.json"));
-    let text: Vec<u8> = (0..).map_while(|at| disk.byte_at(kept, at)).collect();
-    assert!(String::from_utf8(text).unwrap().contains(r#""cluster_id": """#));
-}
-
-#[test]
-fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
-    let mut run = calmed(Run::new(0, true));
-    // How far its log is whole is noted once a minute.
-    run.world.run_for(Duration::from_secs(61));
-    (0..3).for_each(|number| run.world.kill(run.members[number].machine));
-    run.start(1);
-    run.world.run_for(Duration::from_millis(500));
-    run.world.kill(run.members[0].machine);
-    let disk = &run.members[0].disk;
-    let mut files = disk.files();
-    files.retain(|(path, _)| path.starts_with("/metadata"));
-    let (log, _) = files.iter().find(|(path, _)| path.extension() == Some("log".as_ref())).unwrap();
-    disk.flip_bit(log, 70, 0);
-    run.start(1);
-    run.world.run_for(Duration::from_secs(2));
-    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
-    assert!(why.contains("damaged at offset"), "{why}");
 }
 
 #[test]

@@ -1,0 +1,133 @@
+//! What befalls controllers too seldom in seeds, played step by step on whole nodes.
+
+use super::scenes::{WIDE, calmed};
+use super::*;
+use crate::linearizable::Told;
+use crate::peer::{Peer, one_record};
+use wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+
+impl Run {
+    fn controller_of(&self, node: i32) -> Peer {
+        Peer::at(&self.shared, (address_of(node), PORT).into())
+    }
+
+    /// Who is active, as this controller sees it.
+    fn active_for(&mut self, node: i32) -> i32 {
+        let mut peer = self.controller_of(node);
+        let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+        let told: DescribeClusterResponse =
+            self.visit(async move |_| peer.ask(&asked, 1).await.unwrap());
+        told.controller_id
+    }
+
+    /// What a controller tells who makes the topic "late", or only asks whether it could.
+    fn create_at(&mut self, node: i32, only_asks: bool) -> Option<Told> {
+        let mut peer = self.controller_of(node);
+        self.visit(async move |_| operators::create(&mut peer, "late", only_asks).await)
+    }
+}
+
+#[test]
+fn no_cluster_begins_over_the_records_of_one_whose_metadata_is_away() {
+    let mut run = calmed(Run::new(0, true));
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    let before = run.read_all();
+    let start_all = |run: &mut Run| {
+        (0..3).for_each(|number| run.world.kill(run.members[number].machine));
+        (1..=3).for_each(|broker| run.start(broker));
+        run.world.run_for(Duration::from_secs(3));
+    };
+    run.settings = vec![("metadata.log.dir", "/not-mounted".to_owned())];
+    start_all(&mut run);
+    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
+    assert!(why.contains("has its metadata"), "{why}");
+    run.settings.clear();
+    start_all(&mut run);
+    assert_eq!(run.read_all(), before);
+}
+
+#[test]
+fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
+    let mut run = calmed(Run::new(0, true));
+    run.world.kill(run.members[0].machine);
+    ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
+    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
+    run.start(1);
+    run.world.run_for(Duration::from_secs(2));
+    run.world.kill(run.members[1].machine);
+    run.start(2);
+    run.world.run_for(Duration::from_secs(5));
+    assert!(run.members.iter().all(|member| member.ended.borrow().is_none()));
+    let mut peer = run.peer_of(2);
+    let asked = DescribeClusterRequest::default();
+    let told: DescribeClusterResponse =
+        run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
+    assert_eq!(told.brokers.iter().map(|one| one.broker_id).collect::<Vec<_>>(), [2, 3]);
+}
+
+#[test]
+fn a_controller_without_its_log_does_not_join_another_cluster() {
+    let mut run = calmed(Run::new(0, true));
+    (0..2).for_each(|number| run.world.kill(run.members[number].machine));
+    (0..2).for_each(|number| run.members[number].disk.lose(Path::new("/metadata")));
+    run.members[0].disk.lose(Path::new("/data"));
+    run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
+    run.start(1);
+    run.world.run_for(Duration::from_secs(1));
+    run.start(2);
+    run.world.run_for(Duration::from_secs(1));
+    run.world.kill(run.members[1].machine);
+    let (disk, kept) =
+        (&run.members[1].disk, Path::new("/metadata/__cluster_metadata-0/controller.json"));
+    let text: Vec<u8> = (0..).map_while(|at| disk.byte_at(kept, at)).collect();
+    assert!(String::from_utf8(text).unwrap().contains(r#""cluster_id": """#));
+}
+
+#[test]
+fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
+    let mut run = calmed(Run::new(0, true));
+    // How far its log is whole is noted once a minute.
+    run.world.run_for(Duration::from_secs(61));
+    (0..3).for_each(|number| run.world.kill(run.members[number].machine));
+    run.start(1);
+    run.world.run_for(Duration::from_millis(500));
+    run.world.kill(run.members[0].machine);
+    let disk = &run.members[0].disk;
+    let mut files = disk.files();
+    files.retain(|(path, _)| path.starts_with("/metadata"));
+    let (log, _) = files.iter().find(|(path, _)| path.extension() == Some("log".as_ref())).unwrap();
+    disk.flip_bit(log, 70, 0);
+    run.start(1);
+    run.world.run_for(Duration::from_secs(2));
+    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
+    assert!(why.contains("damaged at offset"), "{why}");
+}
+
+#[test]
+fn a_controller_that_was_replaced_tells_nothing_of_how_it_was() {
+    let mut run = Run::new(0, true);
+    // It writes nothing meanwhile, for which an answer would wait in any case.
+    let patient = ["controller.quorum.fetch.timeout.ms", "broker.session.timeout.ms"];
+    run.settings = patient.map(|name| (name, "4000".to_owned())).to_vec();
+    let mut run = calmed(run);
+    // Only the active one stays that patient.
+    let old = run.active_for(1);
+    let others = [old % 3 + 1, (old + 1) % 3 + 1];
+    run.settings.remove(0);
+    for other in others {
+        run.world.kill(run.members[other as usize - 1].machine);
+        run.start(other);
+        run.until_whole_for(Duration::from_millis(300));
+    }
+    assert_eq!(run.active_for(others[0]), old);
+    for other in others {
+        let [here, there] = [old, other].map(|node| run.members[node as usize - 1].machine);
+        run.world.cut_link(here, there, true);
+        run.world.cut_link(there, here, true);
+    }
+    run.world.run_for(Duration::from_millis(1_000));
+    let new = run.active_for(others[0]);
+    assert_eq!(run.create_at(new, false), Some(Told::Changed(true)));
+    assert_eq!(run.active_for(old), old);
+    assert_eq!(run.create_at(old, true), None);
+}
