@@ -1,6 +1,7 @@
 //! The metadata log on the disk, as Apache Kafka's tools read it: `__cluster_metadata-0/<offset>.log`, and a snapshot beside
 //! it, `<offset>-<epoch>.checkpoint`, once the log does not begin at 0.
 
+use crate::damage;
 use crate::log::{Log, Snapshot};
 use consensus::LogEnd;
 use model::RecordBatch;
@@ -68,11 +69,15 @@ fn snapshot_end(name: &str) -> Option<LogEnd> {
 }
 
 impl Files {
-    /// Reads what is there. A write that was cut short is no part of it; damage before `synced_to` is an error.
+    /// Reads what is there. A write that was cut short is no part of it. Beside the log comes what is wrong, if something is
+    /// damaged that others may count on: then the log is what is whole before that, and no file is changed.
     ///
     /// # Errors
-    /// The disk's, or damage that others may count on.
-    pub(crate) async fn open(dir: &Path, synced_to: i64) -> Result<(Self, Log), String> {
+    /// The disk's.
+    pub(crate) async fn open(
+        dir: &Path,
+        synced_to: i64,
+    ) -> Result<(Self, Log, Option<String>), String> {
         let dir = dir.join(LOG_DIR);
         make_dir(&dir).await?;
         let lock_path = dir.join("lock");
@@ -85,35 +90,49 @@ impl Files {
         let base = bases.max().unwrap_or(0);
         let ends = names.iter().filter_map(|name| snapshot_end(name));
         let snapshot = match ends.filter(|end| end.offset == base && base > 0).max() {
-            Some(end) => Some(Rc::new(read_snapshot(&dir, end).await?)),
-            None if base > 0 => {
-                return Err(format!(
-                    "{}: the log begins at offset {base}, and the snapshot of what was before is missing",
-                    dir.display()
-                ));
-            }
-            None => None,
+            Some(end) => read_snapshot(&dir, end).await?.map(|read| Some(Rc::new(read))),
+            None if base > 0 => Err(format!(
+                "{}: the log begins at offset {base}, and the snapshot of what was before is missing",
+                dir.display()
+            )),
+            None => Ok(None),
         };
         let path = log_path(&dir, base);
         let file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
         let bytes = fs::read(&path).await.map_err(|error| failed(&path, "read", &error))?;
-        let mut log = Log::behind(snapshot);
-        let taken = log.append(&bytes);
-        if log.end().offset < synced_to {
-            let why = taken.err().unwrap_or_else(|| "it is cut short".to_owned());
-            return Err(format!(
-                "{}: damaged at offset {}, and it was whole up to {synced_to}: {why}; if other controllers are there, \
-                 remove {} and it is copied from them",
-                path.display(),
-                log.end().offset,
-                dir.display()
-            ));
-        }
         let mut files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
+        let mut log = match snapshot {
+            Ok(snapshot) => Log::behind(snapshot),
+            Err(why) => return Ok((files, Log::default(), Some(why))),
+        };
+        let taken = log.append(&bytes[..damage::with_true_epochs(&bytes, log.begin())]);
         log.note_same();
-        files.cut(log.bytes().len()).await?;
+        let (whole, offset) = (log.bytes().len(), log.end().offset);
+        if offset < synced_to || whole < bytes.len() && !damage::is_torn(&bytes, whole, offset) {
+            let why = taken.err().unwrap_or_else(|| "no whole batch follows".to_owned());
+            let why =
+                format!("{}: damaged at offset {offset}, byte {whole}: {why}", path.display());
+            return Ok((files, log, Some(why)));
+        }
+        files.cut(whole).await?;
+        // A process that was killed may have left a write that is not synced, and all of this is counted on.
+        files.file.sync(false).await.map_err(|error| failed(&path, "sync", &error))?;
         files.sweep()?;
-        Ok((files, log))
+        Ok((files, log, None))
+    }
+
+    /// Leaves an empty log.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub(crate) async fn clear(&mut self) -> Result<(), DiskError> {
+        let path = log_path(&self.dir, 0);
+        fs::replace(&path, &[]).await.map_err(|error| failed(&path, "write", &error))?;
+        self.file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
+        (self.base, self.bytes) = (0, 0);
+        self.sweep()?;
+        // A log that begins later would be taken for the true one.
+        fs::sync_dir(&self.dir).await.map_err(|error| failed(&self.dir, "sync", &error))
     }
 
     async fn cut(&mut self, bytes: usize) -> Result<(), DiskError> {
@@ -195,11 +214,12 @@ impl Files {
     }
 }
 
-async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Snapshot, String> {
+/// The inner error: it is damaged.
+async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, String>, DiskError> {
     let path = snapshot_path(dir, end);
     let bytes = fs::read(&path).await.map_err(|error| failed(&path, "read", &error))?;
     let read = check_snapshot(&bytes).and_then(|()| Snapshot::new(end, bytes));
-    read.map_err(|why| format!("{}: {why}", path.display()))
+    Ok(read.map_err(|why| format!("{}: {why}", path.display())))
 }
 
 /// Whether a snapshot is whole.
@@ -228,7 +248,7 @@ mod tests {
     fn only_unfinished_files_of_the_log_are_swept() {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
-            let (files, _) = Files::open(Path::new("/m"), 0).await.unwrap();
+            let (files, ..) = Files::open(Path::new("/m"), 0).await.unwrap();
             for (name, stays) in [("state.tmp", true), ("0.log.tmp", false)] {
                 fs::replace(&files.dir.join(name), b"x").await.unwrap();
                 assert!(files.sweep().is_ok());

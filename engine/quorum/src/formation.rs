@@ -5,7 +5,7 @@
 
 use crate::files::LOG_DIR;
 use crate::kept;
-use crate::node::{Node, now_ms};
+use crate::node::{self, Node, now_ms};
 use crate::voters::{VoterAt, keys};
 use client::{Connection, Settings, within};
 use consensus::{Kept, Voter};
@@ -54,21 +54,41 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
 
 /// How controllers reach each other.
 pub(crate) fn settings(node: &Node) -> Settings {
+    settings_of(&node.settings)
+}
+
+fn settings_of(own: &node::Settings) -> Settings {
     Settings {
         answer_within: Some(PATIENCE),
-        security: Arc::clone(&node.settings.to_controllers),
-        ..Settings::plaintext(&format!("weir-controller-{}", node.settings.node_id))
+        security: Arc::clone(&own.to_controllers),
+        ..Settings::plaintext(&format!("weir-controller-{}", own.node_id))
     }
 }
 
 /// What another controller says of itself and the others.
-struct Found {
-    cluster_id: String,
+pub(crate) struct Found {
+    pub(crate) cluster_id: String,
+    /// Who is active; -1: nobody.
+    pub(crate) leader: i32,
     voters: Vec<VoterAt>,
 }
 
-async fn ask(node: &Node, server: &str) -> Result<Found, String> {
-    let mut connection = Connection::open(server, &settings(node)).await?;
+impl Found {
+    /// The cluster and its voters, for a node with a disk that nobody knows: it must not take itself for who has voted before.
+    pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
+        let mut voters = self.voters.clone();
+        voters.retain(|voter| voter.id != node_id || voter.directory_id != TopicId::ZERO);
+        (self.cluster_id.clone(), voters)
+    }
+}
+
+/// `None`: it does not answer soon.
+pub(crate) async fn ask(own: &node::Settings, server: &str) -> Option<Found> {
+    within(PATIENCE, describe(own, server)).await?.ok()
+}
+
+async fn describe(own: &node::Settings, server: &str) -> Result<Found, String> {
+    let mut connection = Connection::open(server, &settings_of(own)).await?;
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
     if cluster.error_code != 0 {
@@ -88,7 +108,8 @@ async fn ask(node: &Node, server: &str) -> Result<Found, String> {
         host: one.host,
         port: one.port as u16,
     });
-    Ok(Found { cluster_id: cluster.cluster_id, voters: voters.collect() })
+    let (cluster_id, leader) = (cluster.cluster_id, cluster.controller_id);
+    Ok(Found { cluster_id, leader, voters: voters.collect() })
 }
 
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.
@@ -100,9 +121,9 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
     while !node.is_stopping() {
         let (mut found, mut missing) = (Vec::new(), Vec::new());
         for server in &node.settings.servers {
-            match within(PATIENCE, ask(node, server)).await {
-                Some(Ok(told)) => found.push(told),
-                Some(Err(_)) | None => missing.push(server.as_str()),
+            match ask(&node.settings, server).await {
+                Some(told) => found.push(told),
+                None => missing.push(server.as_str()),
             }
         }
         if let Some((cluster_id, voters)) = decide(node, found)? {
@@ -132,10 +153,7 @@ fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>
     let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
     let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
     if let Some(cluster) = clusters.clone().find(is_own) {
-        let mut voters = cluster.voters.clone();
-        // With a disk that nobody knows it must not take itself for who has voted before.
-        voters.retain(|voter| voter.id != me.id || voter.directory_id != TopicId::ZERO);
-        return Ok(Some((cluster.cluster_id.clone(), voters)));
+        return Ok(Some(cluster.joined_by(me.id)));
     }
     if found.len() < node.settings.servers.len() {
         return Ok(None);

@@ -3,7 +3,7 @@
 use crate::files::{DiskError, failed};
 use crate::voters::{VoterAt, as_text, key};
 use consensus::Kept;
-use model::TopicId;
+use model::{TopicId, crc32c};
 use runtime::fs;
 use runtime::random;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const NAME: &str = "controller.json";
+/// The last field: the checksum of all bytes before this.
+const SEAL: &str = ",\n  \"crc32c\": ";
 
 /// See the file's first line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,13 +74,22 @@ fn path_in(dir: &Path) -> PathBuf {
     dir.join(crate::files::LOG_DIR).join(NAME)
 }
 
-/// What was kept; `None`: it is a new controller.
+/// What a start finds.
+pub(crate) enum Read {
+    /// It is a new controller.
+    Nothing,
+    Known(Identity),
+    /// What is wrong with the file.
+    Damaged(String),
+}
+
+/// What was kept.
 ///
 /// # Errors
 /// The file cannot be read, or is another node's.
-pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Option<Identity>, String> {
+pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
     match read_any(dir).await? {
-        Some(read) if read.node_id != node_id => Err(format!(
+        Read::Known(read) if read.node_id != node_id => Err(format!(
             "{}: is of the controller with node.id={}, not {node_id}",
             path_in(dir).display(),
             read.node_id
@@ -91,16 +102,33 @@ pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Option<Identity>, S
 ///
 /// # Errors
 /// The file cannot be read.
-pub(crate) async fn read_any(dir: &Path) -> Result<Option<Identity>, String> {
+pub(crate) async fn read_any(dir: &Path) -> Result<Read, String> {
     let path = path_in(dir);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Nothing),
         Err(error) => return Err(format!("{}: read failed: {error}", path.display())),
     };
-    let read = serde_json::from_slice(&bytes)
-        .map_err(|error| format!("{}: is no controller's file: {error}", path.display()))?;
-    Ok(Some(read))
+    let damaged = |why| Read::Damaged(format!("{}: is damaged: {why}", path.display()));
+    Ok(decode(&bytes).map_or_else(damaged, Read::Known))
+}
+
+fn encode(identity: &Identity) -> String {
+    let text = serde_json::to_string_pretty(identity).expect("plain values");
+    sealed(text.strip_suffix("\n}").expect("an object"))
+}
+
+fn sealed(fields: &str) -> String {
+    format!("{fields}{SEAL}{}\n}}", crc32c::checksum(fields.as_bytes()))
+}
+
+fn decode(bytes: &[u8]) -> Result<Identity, String> {
+    let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
+    // Earlier versions wrote none.
+    if text.rsplit_once(SEAL).is_some_and(|(fields, _)| sealed(fields) != text.trim_end()) {
+        return Err("its checksum does not fit".to_owned());
+    }
+    serde_json::from_str(text).map_err(|error| error.to_string())
 }
 
 /// Keeps it, durably.
@@ -109,7 +137,24 @@ pub(crate) async fn read_any(dir: &Path) -> Result<Option<Identity>, String> {
 /// The disk's.
 pub(crate) async fn write(dir: &Path, identity: &Identity) -> Result<(), DiskError> {
     let path = path_in(dir);
-    let text = serde_json::to_vec_pretty(identity).expect("plain values");
-    let put = fs::replace(&path, &text).await;
+    let put = fs::replace(&path, encode(identity).as_bytes()).await;
     put.map_err(|error| failed(&path, "write", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_bit_that_flips_changes_a_promise() {
+        let kept = Identity { epoch: 12, voted_for: Some(3), synced_to: 77, ..Identity::new(1) };
+        let whole = encode(&kept).into_bytes();
+        assert_eq!(decode(&whole).as_ref(), Ok(&kept));
+        assert_eq!(decode(&serde_json::to_vec_pretty(&kept).unwrap()).as_ref(), Ok(&kept));
+        for bit in 0..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(&bytes).ok().is_none_or(|read| read == kept), "bit {bit}");
+        }
+    }
 }

@@ -6,6 +6,7 @@
 
 mod batches;
 mod changes;
+mod damage;
 mod describe;
 mod disk;
 mod fetches;
@@ -14,6 +15,7 @@ mod formation;
 mod kept;
 mod log;
 mod node;
+mod opening;
 mod peers;
 mod place;
 mod requests;

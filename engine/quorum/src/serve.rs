@@ -1,13 +1,11 @@
 //! A controller from its start to its end, and the requests that come to it.
 
 use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
-use crate::files::Files;
-use crate::kept::{self, Identity};
 use crate::node::{Handle, Node, Settings, now_ms};
 use crate::requests::{decide, decide_for, is_of_clients};
 use crate::visitors::Visitor;
 use crate::voters::key;
-use crate::{changes, describe, disk, formation, peers, place};
+use crate::{changes, describe, disk, formation, opening, peers, place};
 use access::{ANONYMOUS, Who};
 use consensus::{LogEnd, NodeId, VoteRequest as Vote};
 use metadata::permitted::to_cluster;
@@ -84,16 +82,10 @@ pub async fn run(settings: Settings, listener: Listener, handle: Arc<Handle>) {
 }
 
 async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> Result<(), String> {
-    let known = kept::read(&settings.dir, settings.node_id).await?;
-    let synced_to = known.as_ref().map_or(0, |known| known.synced_to);
-    let (files, log) = Files::open(&settings.dir, synced_to).await?;
-    let is_new = known.is_none();
-    let identity = known.unwrap_or_else(|| Identity::new(settings.node_id));
+    let Some((identity, files, log)) = opening::open(&settings, handle).await? else {
+        return Ok(());
+    };
     let node = Rc::new(Node::new(settings, Arc::clone(handle), identity, log));
-    if is_new {
-        // Others are to know this disk again.
-        formation::keep(&node).await?;
-    }
     let listener = Rc::new(listener);
     spawn(accept(Rc::clone(&node), Rc::clone(&listener)));
     spawn(stop_when_asked(Rc::clone(&node)));

@@ -5,7 +5,7 @@
 
 use crate::batches;
 use crate::files::Files;
-use crate::kept::{self, Identity};
+use crate::kept::{self, Identity, Read};
 use crate::log::Log;
 use crate::voters::{self, VoterAt};
 use consensus::{Kept, LogEnd};
@@ -17,23 +17,36 @@ pub struct Survivor {
     identity: Identity,
     files: Files,
     log: Log,
+    damage: Option<String>,
 }
 
 impl Survivor {
     /// Opens what a controller has in its directory for metadata; as long as this is open it cannot start.
     ///
     /// # Errors
-    /// It runs, is none, or is damaged.
+    /// It runs, is none, or nothing of it is whole.
     pub async fn open(dir: &Path) -> Result<Self, String> {
-        let known = kept::read_any(dir).await?;
+        let known = match kept::read_any(dir).await? {
+            Read::Known(known) => Some(known),
+            Read::Nothing => None,
+            Read::Damaged(why) => return Err(why),
+        };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
             format!(
                 "{}: no controller of a cluster was here; name its metadata.log.dir, or else the first of its log.dirs",
                 dir.display()
             )
         })?;
-        let (files, log) = Files::open(dir, identity.synced_to).await?;
-        Ok(Self { dir: dir.to_owned(), identity, files, log })
+        match Files::open(dir, identity.synced_to).await? {
+            (_, log, Some(why)) if log.end().offset == 0 => Err(why),
+            (files, log, damage) => Ok(Self { dir: dir.to_owned(), identity, files, log, damage }),
+        }
+    }
+
+    /// What is wrong with its log behind `end`, if that had more.
+    #[must_use]
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
     }
 
     /// Its `node.id`.

@@ -54,6 +54,15 @@ struct Member {
     ended: Rc<RefCell<Option<Result<(), String>>>>,
 }
 
+impl Member {
+    /// What its controller keeps of itself.
+    fn kept(&self) -> String {
+        let path = Path::new("/metadata/__cluster_metadata-0/controller.json");
+        let bytes: Vec<u8> = (0..).map_while(|at| self.disk.byte_at(path, at)).collect();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+}
+
 struct Run {
     world: World,
     random: Random,
@@ -463,6 +472,7 @@ impl Run {
             Wear::Slowness => self.slow_down(any),
             Wear::Refusals => self.refuse_writes(any),
             Wear::Rot(broker) if self.random.one_in(2) => self.rot(broker),
+            Wear::Rot(_) if self.random.one_in(3) => self.rot_controller(any),
             Wear::Rot(_) | Wear::None => {}
         }
     }
@@ -552,6 +562,32 @@ impl Run {
         self.start(broker);
         // Where one in sync is enough, who leaves before the controllers have heard of it leaves this one as the last with everything.
         self.world.run_for(Duration::from_millis(1_500));
+    }
+
+    /// Flips a bit in a file of a controller that the others can do without.
+    fn rot_controller(&mut self, node: i32) {
+        (0..self.members.len()).for_each(|number| self.heal(number));
+        self.until_whole_for(Duration::from_millis(300));
+        let Member { machine, disk, .. } = &self.members[node as usize - 1];
+        self.world.kill(*machine);
+        let mut files = disk.files();
+        files.retain(|(path, bytes)| path.starts_with("/metadata") && *bytes > 0);
+        let (path, bytes) = &files[self.random.below(files.len() as u64) as usize];
+        disk.flip_bit(path, self.random.below(*bytes), self.random.below(8) as u8);
+        self.shared.count(|outcome| outcome.bits_flipped += 1);
+        self.start(node);
+        self.until_it_votes(node);
+    }
+
+    /// Waits until a controller that has just started votes with the disk that it has then.
+    fn until_it_votes(&mut self, node: i32) {
+        self.world.run_for(Duration::from_millis(1_500));
+        self.wait("a vote", |run| {
+            let kept = run.members[node as usize - 1].kept();
+            // Its own comes first, then those of all voters.
+            let own = kept.lines().nth(2).unwrap_or_default().to_owned();
+            run.may_lose_vote(node).is_some_and(|disk| own.contains(&disk.to_string()))
+        });
     }
 
     /// What an operator sees may be old.

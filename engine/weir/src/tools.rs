@@ -108,7 +108,9 @@ pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
             survivor.cluster_id()
         );
         let others = survivor.others();
-        if others.is_empty() {
+        if let Some(why) = survivor.damage() {
+            say!("what it had behind that is lost: {why}");
+        } else if others.is_empty() {
             say!("it is the only one that votes: start it");
             return Ok(());
         }
@@ -122,7 +124,7 @@ pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
             say!("controller {id} votes, too, and does not answer at {address}");
         }
         say!(
-            "\nWhat they decided behind offset {offset} is lost: topics, settings, and which copies were in sync, for which \
+            "\nWhat was decided behind offset {offset} is lost: topics, settings, and which copies were in sync, for which \
              acknowledged records may be lost, too. If another one of them is left, see which has the higher epoch and offset."
         );
         if !execute {

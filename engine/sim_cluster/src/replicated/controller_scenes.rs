@@ -77,10 +77,14 @@ fn a_controller_without_its_log_does_not_join_another_cluster() {
     run.start(2);
     run.world.run_for(Duration::from_secs(1));
     run.world.kill(run.members[1].machine);
-    let (disk, kept) =
-        (&run.members[1].disk, Path::new("/metadata/__cluster_metadata-0/controller.json"));
-    let text: Vec<u8> = (0..).map_while(|at| disk.byte_at(kept, at)).collect();
-    assert!(String::from_utf8(text).unwrap().contains(r#""cluster_id": """#));
+    assert!(run.members[1].kept().contains(r#""cluster_id": """#));
+}
+
+/// The file of a controller's log, and its bytes.
+fn log_of(run: &Run, node: i32) -> (std::path::PathBuf, u64) {
+    let mut files = run.members[node as usize - 1].disk.files().into_iter();
+    let is_log = |path: &Path| path.extension() == Some("log".as_ref());
+    files.find(|(path, _)| path.starts_with("/metadata") && is_log(path)).unwrap()
 }
 
 #[test]
@@ -92,15 +96,34 @@ fn a_controller_that_has_just_started_still_knows_rot_from_a_torn_end() {
     run.start(1);
     run.world.run_for(Duration::from_millis(500));
     run.world.kill(run.members[0].machine);
-    let disk = &run.members[0].disk;
-    let mut files = disk.files();
-    files.retain(|(path, _)| path.starts_with("/metadata"));
-    let (log, _) = files.iter().find(|(path, _)| path.extension() == Some("log".as_ref())).unwrap();
-    disk.flip_bit(log, 70, 0);
+    let (before, (log, _)) = (run.members[0].kept(), log_of(&run, 1));
+    run.members[0].disk.cut(&log, 70);
     run.start(1);
     run.world.run_for(Duration::from_secs(2));
-    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
-    assert!(why.contains("damaged at offset"), "{why}");
+    assert_eq!((log_of(&run, 1).1, run.members[0].kept()), (70, before.clone()), "it waits");
+    (2..=3).for_each(|node| run.start(node));
+    run.until_it_votes(1);
+    assert_ne!(run.members[0].kept().lines().nth(2), before.lines().nth(2));
+}
+
+#[test]
+fn a_controller_whose_last_records_have_rotted_elects_nobody_who_lacks_them() {
+    let mut run = calmed(Run::new(0, true));
+    let active = run.active_for(1);
+    let (rots, lacks) = (active % 3 + 1, (active + 1) % 3 + 1);
+    let kill = |run: &mut Run, node: i32| run.world.kill(run.members[node as usize - 1].machine);
+    kill(&mut run, lacks);
+    let (log, before) = log_of(&run, rots);
+    assert_eq!(run.create_at(active, false), Some(Told::Changed(true)));
+    [active, rots].into_iter().for_each(|node| kill(&mut run, node));
+    run.members[rots as usize - 1].disk.flip_bit(&log, before + 70, 0);
+    [rots, lacks].into_iter().for_each(|node| run.start(node));
+    run.world.run_for(Duration::from_secs(2));
+    assert!(log_of(&run, rots).1 > before, "what is whole may be needed");
+    run.start(active);
+    run.until_it_votes(rots);
+    let active = run.active_for(rots);
+    assert_eq!(run.create_at(active, true), Some(Told::Found(true)));
 }
 
 #[test]

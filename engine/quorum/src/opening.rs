@@ -1,0 +1,108 @@
+//! What a controller starts with: what its disk has, or nothing at all where that has rotted and others go on without it.
+//!
+//! Who has lost records or a promise must not vote as who it was. It becomes a new disk, which copies the log and takes the
+//! place of the old one (`place`).
+
+use crate::files::Files;
+use crate::formation::{self, Found};
+use crate::kept::{self, Identity, Read};
+use crate::log::Log;
+use crate::node::{Handle, Settings, now_ms};
+use crate::voters::VoterAt;
+use runtime::timer;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const RETRY: Duration = Duration::from_millis(100);
+const TELL_EVERY_MS: u64 = 10_000;
+
+/// `None`: the controller is to stop.
+///
+/// # Errors
+/// The disk's, or damage where no other controller has a copy.
+pub(crate) async fn open(
+    settings: &Settings,
+    handle: &Handle,
+) -> Result<Option<(Identity, Files, Log)>, String> {
+    let read = kept::read(&settings.dir, settings.node_id).await?;
+    let known = if let Read::Known(known) = &read { Some(known) } else { None };
+    let (mut files, log, damage) =
+        Files::open(&settings.dir, known.map_or(0, |known| known.synced_to)).await?;
+    let (known, why) = match (read, damage) {
+        (Read::Known(known), None) => return Ok(Some((known, files, log))),
+        (Read::Nothing, None) => {
+            let identity = Identity::new(settings.node_id);
+            // Others are to know this disk again.
+            kept::write(&settings.dir, &identity).await?;
+            return Ok(Some((identity, files, log)));
+        }
+        (Read::Known(known), Some(why)) => (Some(known), why),
+        (Read::Damaged(why), _) | (Read::Nothing, Some(why)) => (None, why),
+    };
+    let others = others(settings, known.as_ref(), &log);
+    if others.is_empty() {
+        return Err(format!(
+            "{why}; no other controller has a copy, and nothing was changed: `weir decide-alone {}` says what is left",
+            settings.dir.display()
+        ));
+    }
+    let own = known.map(|known| known.cluster_id).or_else(|| settings.member_of.clone());
+    let Some(found) = until_others_decide(settings, handle, &others, own, &why).await else {
+        return Ok(None);
+    };
+    (settings.tell)(true, &format!("{why}; it is copied from the others: replace that disk"));
+    let mut identity = Identity::new(settings.node_id);
+    (identity.cluster_id, identity.voters) = found.joined_by(settings.node_id);
+    // First: with what is left of the log it must never start as who it was.
+    kept::write(&settings.dir, &identity).await?;
+    files.clear().await?;
+    Ok(Some((identity, files, Log::default())))
+}
+
+/// Where other controllers are, if any of them votes.
+fn others(settings: &Settings, known: Option<&Identity>, log: &Log) -> Vec<String> {
+    let said = log.voters_at(i64::MAX).map(|(_, voters)| voters);
+    let voters = known.map(|known| &known.voters[..]).or(said).unwrap_or_default();
+    let others = voters.iter().filter(|voter| voter.id != settings.node_id);
+    let mut all: Vec<String> = others.map(VoterAt::address).collect();
+    if voters.is_empty() || !all.is_empty() {
+        all.extend(settings.servers.iter().cloned());
+    }
+    all.retain(|address| *address != format!("{}:{}", settings.host, settings.port));
+    all.sort();
+    all.dedup();
+    all
+}
+
+/// Waits until another controller is active: it has all that is committed. Until then what is whole here may be needed.
+async fn until_others_decide(
+    settings: &Settings,
+    handle: &Handle,
+    others: &[String],
+    cluster_id: Option<String>,
+    why: &str,
+) -> Option<Found> {
+    let mut tell_at = now_ms() + TELL_EVERY_MS;
+    while !handle.stop.load(Ordering::Relaxed) {
+        for server in others {
+            let found = formation::ask(settings, server).await.filter(|found| {
+                let is_own = cluster_id.iter().all(|own| *own == found.cluster_id);
+                is_own && found.leader >= 0 && found.leader != settings.node_id
+            });
+            if found.is_some() {
+                return found;
+            }
+        }
+        if now_ms() >= tell_at {
+            tell_at = now_ms() + TELL_EVERY_MS;
+            let text = format!(
+                "{why}; it is copied once the other controllers ({}) have elected one of them; if they never can, see \
+                 `weir decide-alone`",
+                others.join(", ")
+            );
+            (settings.tell)(true, &text);
+        }
+        timer::sleep(RETRY).await;
+    }
+    None
+}
