@@ -36,6 +36,12 @@ impl MetadataLog {
         self.applied.0
     }
 
+    /// The epoch of that record.
+    #[must_use]
+    pub fn applied_epoch(&self) -> i32 {
+        self.applied.1
+    }
+
     /// From where on to fetch, and the epoch of the record before; of an empty log 0.
     #[must_use]
     pub fn end(&self) -> (i64, i32) {

@@ -15,6 +15,7 @@ pub(crate) mod peers;
 mod producer_ids;
 mod registration;
 mod replicas;
+mod seen;
 
 pub(crate) use member::Member;
 pub(crate) use registration::note_clean_stop;

@@ -3,6 +3,7 @@
 use crate::cluster::controllers;
 use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
+use crate::cluster::seen::{self, Due, Seen};
 use crate::copying::committed;
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
@@ -11,7 +12,7 @@ use metadata::image::MetadataImage;
 use metadata::log::MetadataLog;
 use model::{ErrorCode, LeaderEpoch, TopicId};
 use runtime::clock::{self, Nanos};
-use runtime::timer;
+use runtime::{spawn, timer};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -59,17 +60,24 @@ struct Observer {
     told: BTreeSet<String>,
     /// Not everything that the metadata says could be done.
     again_at: Option<Nanos>,
+    /// What the run before has seen, until the controllers have shown that they have it.
+    unproven: Option<Seen>,
+    due: Rc<Due>,
 }
 
 /// See the file's first line. Ends only if it cannot go on.
 pub(super) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
+    let (unproven, due) = (Seen::noted(&shard).await, Rc::default());
+    spawn(seen::note_for_ever(Rc::clone(&shard), Rc::clone(&due)));
     let mut observer = Observer {
         shard,
         member,
         log: MetadataLog::default(),
-        leader_epoch: 0,
+        leader_epoch: unproven.map_or(0, |seen| seen.told_in),
         told: BTreeSet::new(),
         again_at: None,
+        unproven,
+        due,
     };
     let mut told_at = Nanos(0);
     loop {
@@ -107,7 +115,10 @@ impl Observer {
 
     async fn fetch(&mut self, connection: &mut Connection) -> Result<(), Failure> {
         let version = connection.version(ApiKey::Fetch, VERSION)?;
-        let (fetch_offset, last_fetched_epoch) = self.log.end();
+        let ((fetch_offset, last_fetched_epoch), max_wait_ms) = match self.unproven {
+            Some(seen) => ((seen.offset, seen.epoch), 0),
+            None => (self.log.end(), WAIT_MS),
+        };
         let partition = LogFetchPartition {
             partition: 0,
             current_leader_epoch: Some(LeaderEpoch(self.leader_epoch)),
@@ -119,7 +130,7 @@ impl Observer {
         };
         let replica_id = self.shard.node.id().0;
         let request = LogFetchRequest {
-            max_wait_ms: WAIT_MS,
+            max_wait_ms,
             max_bytes: BYTES_MAX,
             topics: vec![LogFetchTopic {
                 topic_id: METADATA_TOPIC_ID,
@@ -177,8 +188,15 @@ impl Observer {
             }
             error => {
                 self.leader_epoch = self.leader_epoch.max(epoch);
-                return Err(Failure::Passes(error.name().to_owned()));
+                let is_behind = error == ErrorCode::UnknownLeaderEpoch;
+                return Err(Failure::Passes(match self.unproven.filter(|_| is_behind) {
+                    Some(seen) => format!("they are in epoch {epoch}, and {}", seen.explain()),
+                    None => error.name().to_owned(),
+                }));
             }
+        }
+        if let Some(seen) = self.unproven.take() {
+            return check_has(&found, seen);
         }
         if found.snapshot_id.end_offset >= 0 {
             let who = Fetcher {
@@ -246,10 +264,25 @@ impl Observer {
             clock::now() + AGAIN_EVERY
         });
         self.note_applied();
+        let (offset, epoch) = (self.log.applied(), self.log.applied_epoch());
+        self.due.set(Seen { offset, epoch, told_in: self.leader_epoch });
         self.member.is_caught_up.set(true);
         self.member.changed.notify();
         Ok(())
     }
+}
+
+/// Whether controllers that answer so to a fetch from there have what was seen. Of what a snapshot stands for that is known
+/// only by its end.
+fn check_has(found: &LogFetchedPartition, seen: Seen) -> Result<(), Failure> {
+    let SnapshotId { end_offset, epoch } = found.snapshot_id;
+    let is_earlier = end_offset >= 0 && (end_offset < seen.offset || epoch < seen.epoch);
+    if found.diverging_epoch.epoch >= 0 || is_earlier {
+        let why =
+            format!("the controllers have lost metadata that was committed: {}", seen.explain());
+        return Err(Failure::Stays(why));
+    }
+    Ok(())
 }
 
 /// Makes partitions that this broker is to have, and removes those that it is not to have any more.

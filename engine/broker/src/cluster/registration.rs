@@ -80,7 +80,7 @@ fn incarnation() -> TopicId {
 }
 
 /// The data directories that are there.
-fn dirs(shard: &Shard) -> Vec<&Path> {
+pub(super) fn dirs(shard: &Shard) -> Vec<&Path> {
     let online = shard.node.dirs.iter().filter(|dir| !dir.health.is_offline());
     online.map(|dir| dir.path.as_path()).collect()
 }

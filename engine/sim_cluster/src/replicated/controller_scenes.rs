@@ -154,3 +154,48 @@ fn a_controller_that_was_replaced_tells_nothing_of_how_it_was() {
     assert_eq!(run.active_for(old), old);
     assert_eq!(run.create_at(old, true), None);
 }
+
+#[test]
+fn an_old_copy_of_the_controllers_log_removes_no_topic() {
+    let mut run = calmed(Run::new(0, true));
+    let copies = |run: &Run| {
+        let of = |member: &Member| {
+            let files = member.disk.files().into_iter().map(|(path, _)| path);
+            let files = files.filter(|path| path.starts_with("/metadata"));
+            files.map(|path| (member.disk.copy_of(&path), path)).collect::<Vec<_>>()
+        };
+        run.members.iter().map(of).collect::<Vec<_>>()
+    };
+    let has = |run: &Run| {
+        let files = run.members[0].disk.files().into_iter();
+        files.filter(|(path, _)| path.starts_with("/data/partitions")).count()
+    };
+    let (old, without) = (copies(&run), has(&run));
+    let active = run.active_for(1);
+    assert_eq!(run.create_at(active, false), Some(Told::Changed(true)));
+    run.world.run_for(Duration::from_secs(2));
+    run.visit(async |mut leaders| leaders.produce("late", 0, -1, &one_record(7)).await.unwrap());
+    // Its record is in a file of its own then.
+    run.restart_with(1, |_| ());
+    let with = has(&run);
+    assert!(with > without);
+    for (member, old) in run.members.iter().zip(&old) {
+        run.world.kill(member.machine);
+        old.iter().for_each(|(saved, path)| member.disk.restore(path, saved));
+    }
+    // Again and again, as a service is started: their log grows meanwhile.
+    for _ in 0..3 {
+        run.members.iter().for_each(|member| run.world.kill(member.machine));
+        (1..=3).for_each(|node| run.start(node));
+        run.world.run_for(Duration::from_secs(3));
+        let mut ends = run.members.iter().filter_map(|member| member.ended.take());
+        let why = ends.next().expect("one ends").unwrap_err();
+        assert!(why.contains("metadata-seen") && has(&run) == with, "{why}");
+    }
+    for member in &run.members {
+        run.world.kill(member.machine);
+        member.disk.lose(Path::new("/data/metadata-seen"));
+    }
+    (1..=3).for_each(|node| run.start(node));
+    run.wait("that it is given up", |run| has(run) == without);
+}

@@ -67,7 +67,7 @@ impl Run {
     }
 
     /// Stops a broker as an operator does, changes its disk, and waits until it is in sync again.
-    fn restart_with(&mut self, broker: i32, change: impl FnOnce(&Disk)) {
+    pub(super) fn restart_with(&mut self, broker: i32, change: impl FnOnce(&Disk)) {
         let member = &self.members[broker as usize - 1];
         let (machine, disk) = (member.machine, member.disk.clone());
         member.stop.set(true);

@@ -11,6 +11,8 @@ pub const COPY_OF: &str = "copy-of";
 pub const MEMBER_OF: &str = "member-of";
 /// The epoch in which the broker was last registered, if all that others counted on is on the disk however it has stopped.
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
+/// How far the cluster's metadata was committed when the broker last did what it says.
+pub const METADATA_SEEN: &str = "metadata-seen";
 
 /// What a note says. One directory that has it is enough: others may be new.
 ///
