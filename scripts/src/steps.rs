@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
 pub(crate) type Done = Result<(), String>;
@@ -96,7 +96,13 @@ pub(crate) fn rust_files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
+/// Where a program that is started later can listen; another port each time. It is below those that the kernel gives to
+/// connections, one of which could take it first.
 pub(crate) fn free_address() -> Result<String, String> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").map_err(|error| error.to_string())?;
-    listener.local_addr().map(|address| address.to_string()).map_err(|error| error.to_string())
+    const PORTS: std::ops::Range<u32> = 15_000..20_000;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = || std::process::id() % 100 * 50 + TRIED.fetch_add(1, Relaxed);
+    let any = |_| format!("127.0.0.1:{}", PORTS.start + next() % PORTS.len() as u32);
+    let free = PORTS.map(any).find(|address| std::net::TcpListener::bind(address).is_ok());
+    free.ok_or_else(|| format!("no port of {PORTS:?} is free"))
 }

@@ -318,8 +318,7 @@ fn answers_are_those_of_apache_kafka() {
 }
 
 fn free_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", common::free_port())
 }
 
 fn compare(answers: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {

@@ -16,6 +16,7 @@ import sys
 import time
 
 from confluent_kafka import (OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition)
+from ports import free_port
 
 INPUTS, OUTPUTS, RECORDS = 3, 3, 6000
 
@@ -90,10 +91,7 @@ def worker(address, number, log):
 
 class Broker:
     def __init__(self, weir, data):
-        listener = socket.socket()
-        listener.bind(("127.0.0.1", 0))
-        self.address = "127.0.0.1:%d" % listener.getsockname()[1]
-        listener.close()
+        self.address = "127.0.0.1:%d" % free_port()
         self.args = [weir, "serve", "--listen", self.address, "--data-dir", data,
                      "--group.initial.rebalance.delay.ms", "100"]
         self.log = open(data + ".log", "ab")

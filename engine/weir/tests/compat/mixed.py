@@ -22,19 +22,13 @@ from collections import Counter
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from ports import free_port
 from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
 RACKS = {1: "east", 5: "west", 6: "north"}
 KAFKA, CONTROLLER, WEIR, HOME, CLASSES, KILLS, PROCESS = sys.argv[1:8]
 CONTROLLERS = {11 + place: address for place, address in enumerate(CONTROLLER.split(","))} if "," in CONTROLLER else {}
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
-
 
 WEIRS = {5: free_port(), 6: free_port()}
 ALL = ",".join([KAFKA] + [f"127.0.0.1:{port}" for port in WEIRS.values()])
@@ -440,6 +434,7 @@ def main():
     atexit.register(kafka.end)
     for controller in controllers.values():
         atexit.register(controller.kill)
+    for controller in controllers.values():
         until("a quorum", lambda controller=controller: controller.cluster_id())
         if not kafka.process:
             kafka.format(controller.cluster_id())

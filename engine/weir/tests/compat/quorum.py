@@ -8,28 +8,16 @@ made under both, a broker is killed under both, and what was acknowledged with a
 import atexit
 import json
 import os
-import socket
 import subprocess
 import sys
 import time
 
+from ports import free_port
 from witness import Writer, read, say, until
 
 WEIR, HOME, CLASSES = sys.argv[1:4]
 NODES, THEIRS = (1, 2, 3), (101, 102)
-
-
-def free_ports(count):
-    probes = [socket.socket() for _ in range(count)]
-    for probe in probes:
-        probe.bind(("127.0.0.1", 0))
-    ports = [probe.getsockname()[1] for probe in probes]
-    for probe in probes:
-        probe.close()
-    return ports
-
-
-PORTS = free_ports(8)
+PORTS = [free_port() for _ in range(8)]
 BROKERS = dict(zip(NODES, PORTS[:3]))
 CONTROLLERS = dict(zip(NODES + THEIRS, PORTS[3:]))
 ALL = ",".join(f"127.0.0.1:{port}" for port in BROKERS.values())

@@ -4,7 +4,6 @@
 """
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -12,16 +11,11 @@ import urllib.request
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from ports import free_port
 
 OFTEN_COMPACTED = {"cleanup.policy": "compact", "segment.bytes": "1048576", "segment.ms": "1000",
                    "min.cleanable.dirty.ratio": "0.01", "max.compaction.lag.ms": "1000"}
 TOPICS = {"plain": (3, {}), "compacted": (2, OFTEN_COMPACTED), "in-transactions": (2, {}), "trimmed": (1, {})}
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 class Weir:
