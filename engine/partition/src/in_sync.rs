@@ -65,7 +65,7 @@ pub enum NotCounted {
 
 /// A follower as it showed itself.
 #[derive(Clone, Debug, Default)]
-struct Follower {
+struct Replica {
     /// Where its log ends; `None` before its first fetch of this leader.
     end: Option<Offset>,
     /// Where it begins.
@@ -106,10 +106,10 @@ pub struct InSyncReplicas {
     mark: (Offset, u8),
     /// All replicas but the leader.
     /// Boxed, for a node of the tree has room for eleven.
-    others: BTreeMap<BrokerId, Box<Follower>>,
+    others: BTreeMap<BrokerId, Box<Replica>>,
 }
 
-impl Follower {
+impl Replica {
     /// Whether it had all not long ago.
     fn is_near(&self, now_ms: u64, lag_ms_max: u64) -> bool {
         self.caught_up_ms.is_some_and(|at| now_ms.saturating_sub(at) <= lag_ms_max)
@@ -163,7 +163,7 @@ impl InSyncReplicas {
             self.proposed = None;
             self.others.retain(|id, _| placement.replicas.contains(id));
             for id in placement.replicas.iter().filter(|id| **id != self.me) {
-                let new = Follower { epoch: -1, ..Follower::default() };
+                let new = Replica { epoch: -1, ..Replica::default() };
                 let follower = self.others.entry(*id).or_insert_with(|| Box::new(new));
                 if self.in_sync.contains(id) {
                     // It had all under the leader before, and has time to say so again.
@@ -243,7 +243,7 @@ impl InSyncReplicas {
             // Who leads next may be somebody else who has no more than what was committed before (KIP-966).
             return Offset::ZERO;
         }
-        let counts = |(id, follower): &(&BrokerId, &Follower)| {
+        let counts = |(id, follower): &(&BrokerId, &Replica)| {
             let is_near = follower.registered.is_some()
                 && follower.end.is_some()
                 && (follower.slow_for == 0 || self.in_sync.len() <= self.followers_needed())
@@ -259,7 +259,7 @@ impl InSyncReplicas {
 
     /// Followers in sync that have what comes from an offset on, or will have it next, and how far each is.
     pub fn readable(&self, from: Offset) -> impl Iterator<Item = (BrokerId, Offset)> {
-        let lives = |id: &BrokerId, follower: &Follower| {
+        let lives = |id: &BrokerId, follower: &Replica| {
             self.in_sync.contains(id) && follower.registered.is_some()
         };
         self.others.iter().filter_map(move |(id, follower)| {
@@ -303,7 +303,7 @@ impl InSyncReplicas {
         proposed.into_iter().any(|(other, _)| *other == id)
     }
 
-    fn followers(&self) -> impl Iterator<Item = (&BrokerId, &Follower)> {
+    fn followers(&self) -> impl Iterator<Item = (&BrokerId, &Replica)> {
         self.others.iter().map(|(id, follower)| (id, &**follower))
     }
 
@@ -342,15 +342,15 @@ impl InSyncReplicas {
         let in_sync = if self.is_recovering {
             vec![me]
         } else {
-            let is_late = |follower: &Follower| {
+            let is_late = |follower: &Replica| {
                 !follower.is_near(now_ms, lag_ms_max) && follower.end != Some(leader_end)
             };
-            let is_spared = |follower: &Follower| {
+            let is_spared = |follower: &Replica| {
                 let others = self.in_sync.iter().filter_map(|id| self.others.get(id));
                 let quick = others.filter(|other| other.slow_for == 0 && !is_late(other));
                 follower.slow_for > 0 && quick.count() >= self.followers_needed()
             };
-            let joins = |id: &BrokerId, follower: &Follower| {
+            let joins = |id: &BrokerId, follower: &Replica| {
                 let is_there = follower.end.is_some_and(|end| end >= high_watermark.max(self.began_at))
                     // One that was there once, and is silent since, would join and leave for ever.
                     && now_ms.saturating_sub(follower.fetched_ms) <= lag_ms_max;
@@ -359,11 +359,11 @@ impl InSyncReplicas {
                 !self.in_sync.contains(id) && is_there && may
             };
             let some_join = self.others.iter().any(|(id, follower)| joins(id, follower));
-            let stays = |(id, follower): &(&BrokerId, &Follower)| match some_join {
+            let stays = |(id, follower): &(&BrokerId, &Replica)| match some_join {
                 true => self.in_sync.contains(id) || joins(id, follower),
                 false => self.in_sync.contains(id) && !is_late(follower) && !is_spared(follower),
             };
-            let epoch_of = |follower: &Follower| follower.registered.unwrap_or(-1);
+            let epoch_of = |follower: &Replica| follower.registered.unwrap_or(-1);
             let others = self.followers().filter(stays).map(|(id, f)| (*id, epoch_of(f)));
             let in_sync: Vec<_> = std::iter::once(me).chain(others).collect();
             if in_sync.len() == self.in_sync.len() && self.in_sync.contains(&self.me) {
