@@ -1,11 +1,12 @@
 //! Has this shard's replicas copied from their leaders, wherever those are.
 
 use crate::cluster::controllers;
-use crate::copying::copier::{Copier, Manner};
+use crate::copying::copier::Copier;
 use crate::copying::source::{Source, SourcePartition, SourceTopic};
 use crate::copying::view::View;
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
+use partition::Manner;
 use runtime::spawn;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Copies what one broker leads: finds where both agree, then takes batch after batch.
+//! Copies what one broker leads: asks it, and does what `partition::Follower` makes of the answers.
 //!
 //! What is copied counts once it is durable here. Where the source lost the end of a log (an unclean election, a power
 //! cut), the copy gives it up, too. A copy of another cluster never gives up much: it may be all that is left.
@@ -10,17 +10,19 @@ use crate::copying::view::View;
 use crate::copying::{committed, renewal};
 use crate::observe::logging::{error, warning, warning_of};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::replicated::now_ms;
 use crate::shard::shard::Shard;
 use client::{Connection, Settings, end_offsets, start_offsets};
 use model::{
     BatchBuilder, ErrorCode, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicName,
     TopicPartition, TopicRef,
 };
+use partition::{Follower, GAP_MAX, Jump, Manner, Mend, Position, Take};
 use runtime::Slice;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -53,25 +55,8 @@ const GIVEN_UP_EVERY: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A leader answers a replica sooner: as long as it does not the replica is not in sync.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
-/// A partition that could not be copied is tried again so much later.
-const RESTS: Duration = Duration::from_secs(1);
-/// A replica whose leader cannot be reached tries again soon: others wait for it.
-const REPLICA_RESTS: Duration = Duration::from_millis(100);
 /// That a broker cannot be reached is told so often.
 const TELL_EVERY: Duration = Duration::from_secs(10);
-/// More records than that are not given up because the source does not have them.
-const GIVEN_UP_MAX: i64 = 100_000;
-/// Offsets that one batch without records stands for, at most.
-const GAP_MAX: i64 = 1 << 30;
-
-/// As whom a copy is made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Manner {
-    /// A client of another cluster: it sees what is committed there.
-    Client,
-    /// A replica of the same cluster, which its leader counts on.
-    Replica,
-}
 
 /// What was appended, and is not known to be durable.
 struct Taken {
@@ -113,14 +98,7 @@ pub(crate) struct Copier {
     /// Answers without records since the last one with some.
     quiet: u32,
     given_up_at: Nanos,
-    /// Partitions of which both sides agree up to the copy's end, and under which leadership.
-    agreed: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-    /// Until when a partition is let be.
-    rests: BTreeMap<TopicPartition, Nanos>,
-    /// Partitions that lack committed records, as of their last answer.
-    behind: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
-    /// Partitions of which the source keeps nothing at the copy's end, and where it begins.
-    begins: BTreeMap<TopicPartition, Offset>,
+    follower: Follower,
     /// Synced while the next answer comes.
     taken: Vec<Taken>,
     /// The partition that got records last.
@@ -161,10 +139,7 @@ impl Copier {
                         session: Session::default(),
                         quiet: 0,
                         given_up_at: Nanos(0),
-                        agreed: BTreeMap::new(),
-                        rests: BTreeMap::new(),
-                        behind: BTreeMap::new(),
-                        begins: BTreeMap::new(),
+                        follower: Follower::new(manner),
                         taken: Vec::new(),
                         last: None,
                     };
@@ -180,7 +155,7 @@ impl Copier {
                 tell_at = clock::now() + TELL_EVERY;
                 warning_of!(None, "copying from broker {broker} begins anew: {why}");
             }
-            timer::sleep(if manner == Manner::Replica { REPLICA_RESTS } else { RESTS }).await;
+            timer::sleep(Duration::from_millis(manner.rests_ms())).await;
         }
         view.copied.borrow_mut().remove(&broker);
     }
@@ -203,8 +178,7 @@ impl Copier {
         let is_replica = self.manner == Manner::Replica;
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
-        self.session.touched.extend(self.rests.keys().chain(self.behind.keys()));
-        self.rests.retain(|_, until| *until > now);
+        self.session.touched.extend(self.follower.on_time(now_ms()));
         let mut wanted = Vec::new();
         if self.session.goes_on(&self.shard, &source) {
             for id in std::mem::take(&mut self.session.touched) {
@@ -215,17 +189,17 @@ impl Copier {
             }
         } else {
             // It may have made up with another leader meanwhile.
-            self.behind.retain(|id, epoch| {
-                let now = Wanted::of(&self.shard, &source, self.broker, *id);
-                now.is_some_and(|now| now.leader_epoch == *epoch)
+            self.follower.doubt_behind(|id, epoch| {
+                let now = Wanted::of(&self.shard, &source, self.broker, id);
+                now.is_some_and(|now| now.leader_epoch == epoch)
             });
             wanted = self.wanted(now);
-            wanted.iter().for_each(|one| _ = self.behind.remove(&one.id));
+            let ids: BTreeSet<TopicPartition> = wanted.iter().map(|one| one.id).collect();
+            self.follower.doubt_behind(|id, _| !ids.contains(&id));
         }
-        // A leader tells its replicas with each fetch where they part from it.
         if !is_replica {
             self.agree(&wanted).await?;
-            wanted.retain(|one| self.agreed.contains_key(&one.id));
+            wanted.retain(|one| self.follower.agrees(one.id));
         }
         for one in wanted {
             if one.hosted.log.sync_retry_at().is_some() {
@@ -234,11 +208,11 @@ impl Copier {
                 self.session.forget(one.id, &mut changes);
                 continue;
             }
-            if is_replica && !self.behind.contains_key(&one.id) {
+            if self.follower.syncs_first(one.id) {
                 // It was copied from the leader before, or appended while this one led.
                 self.taken.extend(Taken::unsynced(&one));
             }
-            let from = self.from(&one);
+            let from = self.follower.from(one.position());
             self.session.ask(one, from, &mut changes);
         }
         Ok(changes)
@@ -246,7 +220,7 @@ impl Copier {
 
     /// Whether a partition rests, or is throttled.
     fn is_let_be(&self, id: TopicPartition, now: Nanos) -> bool {
-        self.rests.contains_key(&id)
+        self.follower.rests(id)
             || self.shard.node.throttles.taken.is_spent(now) && self.is_making_up(id)
     }
 
@@ -262,26 +236,19 @@ impl Copier {
     }
 
     fn rest(&mut self, id: TopicPartition) {
-        self.agreed.remove(&id);
-        let rests = if self.manner == Manner::Replica { REPLICA_RESTS } else { RESTS };
-        self.rests.insert(id, clock::now() + rests);
+        self.follower.rest(id, now_ms());
     }
 
     /// Makes sure that the source has what the copy has (KIP-101): where it does not, the copy's end goes.
     async fn agree(&mut self, wanted: &[Wanted]) -> Result<(), String> {
         let mut by_topic: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
         for one in wanted {
-            if self.agreed.get(&one.id) == Some(&one.leader_epoch) {
-                continue;
-            }
-            if let Some(latest) = one.hosted.log.latest_epoch() {
+            if let Some(latest) = self.follower.epoch_to_compare(one.position()) {
                 by_topic.entry(&one.topic).or_default().push(OffsetForLeaderPartition {
                     partition: one.id.partition.0,
                     current_leader_epoch: one.leader_epoch,
                     leader_epoch: Some(latest),
                 });
-            } else {
-                self.agreed.insert(one.id, one.leader_epoch);
             }
         }
         if by_topic.is_empty() {
@@ -316,37 +283,40 @@ impl Copier {
             self.on_error(one, error);
             return;
         }
-        let log = &one.hosted.log;
-        let (Some(latest), end) = (log.latest_epoch(), log.log_end()) else { return };
-        let common = match told.leader_epoch.filter(|epoch| epoch.0 >= 0) {
-            Some(epoch) if epoch >= latest => Offset(told.end_offset),
-            Some(epoch) => log.end_of_epoch(epoch).1.min(Offset(told.end_offset)),
-            // It knows nothing of that epoch, nor of any before it.
-            None => log.end_of_epoch(LeaderEpoch(latest.0 - 1)).1,
-        };
-        if common >= end {
-            self.agreed.insert(one.id, one.leader_epoch);
-            return;
+        let told = (told.leader_epoch, Offset(told.end_offset));
+        if let Some(mend) = self.follower.on_epoch_end(one.position(), told, |of| one.end_of(of)) {
+            self.mend(one, mend).await;
         }
-        self.give_up(one, common).await;
+    }
+
+    async fn mend(&mut self, one: &Wanted, mend: Mend) {
+        let (name, Position { start, end, .. }) = (one.name(), one.position());
+        let done = match mend {
+            Mend::Cut(common) => self.cut(one, common).await,
+            Mend::Keep(common) => Err(format!(
+                "the source has nothing from offset {common} on, and this copy has records up to {end}: they are kept, and \
+                 nothing is copied there; to copy it anew, give the broker an empty directory"
+            )),
+            Mend::BeginAnew => {
+                warning!(
+                    "{name}: its leader has nothing of what is here, {start} to {end}: it is copied anew"
+                );
+                let renewed = renewal::renew(&self.shard, one.id).await;
+                renewed.map_err(|why| format!("it cannot be begun anew: {why}"))
+            }
+            Mend::Rest => Ok(()),
+        };
+        if let Err(why) = &done {
+            error!("{name}: {why}");
+        }
+        self.follower.on_mended(one.id, mend, done.is_err(), now_ms());
     }
 
     /// Gives up what the source does not have.
-    async fn give_up(&mut self, one: &Wanted, common: Offset) {
-        let (start, end) = (one.hosted.log.log_start(), one.hosted.log.log_end());
-        let name = format!("{}-{}", one.topic, one.id.partition);
-        let is_much = common < start || end.since(common) > GIVEN_UP_MAX;
-        if is_much && self.manner == Manner::Client {
-            self.rest(one.id);
-            error!(
-                "{name}: the source has nothing from offset {common} on, and this copy has records up to {end}: they \
-                 are kept, and nothing is copied there; to copy it anew, give the broker an empty directory"
-            );
-            self.rests.insert(one.id, clock::now() + Duration::from_secs(60));
-            return;
-        }
-        let (lost, committed) = (end.since(common), one.hosted.leader.borrow().high_watermark());
+    async fn cut(&self, one: &Wanted, common: Offset) -> Result<(), String> {
+        let (name, committed) = (one.name(), one.hosted.leader.borrow().high_watermark());
         if self.manner == Manner::Client {
+            let lost = one.hosted.log.log_end().since(common);
             warning!(
                 "{name}: its leader lost the records from {common} on; the copy gives up its {lost}, too"
             );
@@ -358,8 +328,8 @@ impl Copier {
             );
             self.shard.node.cluster.given_up_records.fetch_add(lost as usize, Ordering::Relaxed);
         }
-        if let Err(why) = self.shard.cut(&one.hosted, common).await {
-            error!("{name}: its end cannot be cut off: {why}");
+        let cut = self.shard.cut(&one.hosted, common).await;
+        if cut.is_err() {
             // What has rotted there no other replica may have.
             let hosted = self.shard.replica(one.id).filter(|now| now.role() == Role::Follows);
             hosted.inspect(|hosted| hosted.producers.in_doubt.set(hosted.log.is_rotten()));
@@ -368,15 +338,14 @@ impl Copier {
             let noted = self.shard.call(0, async |shard| committed::note(&shard).await).await;
             noted.unwrap_or_else(|why| error!("{name}: {why}"));
         }
-        self.rest(one.id);
+        cut.map(drop).map_err(|why| format!("its end cannot be cut off: {why}"))
     }
 
     fn on_error(&mut self, one: &Wanted, error: ErrorCode) {
         self.rest(one.id);
         self.view.look_again();
         if !error.is_retriable() {
-            let name = format!("{}-{}", one.topic, one.id.partition);
-            one.hosted.complain(&format!("{name} is not copied: {}", error.name()));
+            one.hosted.complain(&format!("{} is not copied: {}", one.name(), error.name()));
         }
     }
 
@@ -423,11 +392,9 @@ impl Copier {
         self.take_all(&got, &names).await
     }
 
-    /// Whether a sync must come before the next fetch, which tells a leader that this replica has all before: for good. Who
-    /// lacks committed records is not counted on, and asks while it syncs.
+    /// Whether a sync must come before the next fetch.
     fn is_awaited(&self) -> bool {
-        self.manner == Manner::Replica
-            && self.taken.iter().any(|one| !self.behind.contains_key(&one.id))
+        self.taken.iter().any(|one| self.follower.syncs_first(one.id))
     }
 
     fn has_sessions(&self, version: i16) -> bool {
@@ -455,22 +422,21 @@ impl Copier {
                 partition: PartitionIndex(part.partition),
             });
             let asked = id.and_then(|id| self.session.asked.get(&id)).cloned();
-            let Some(Asked { one, at }) = asked.as_deref() else { continue };
+            let Some(Asked { one, at, .. }) = asked.as_deref() else { continue };
             self.session.touched.insert(one.id);
-            let is_agreed = match is_replica {
-                // Another leader may count on what this one would have it cut off.
-                true => self.is_still_led(one),
-                false => self.agreed.contains_key(&one.id),
-            };
             let is_copy = one.hosted.role() != Role::Leads && !one.hosted.is_closing();
-            if one.hosted.log.log_end() != at.end || !is_agreed || !is_copy {
-                // A disk that was full has taken the end back: it is asked for again.
+            let now = one.position();
+            if !is_copy || !self.follower.is_answer_for(*at, now, self.is_still_led(one)) {
+                continue;
+            }
+            let parts = part.diverging.filter(|_| is_replica && part.error == ErrorCode::None);
+            if let Some(EpochEnd { epoch, end_offset }) = parts {
+                let told = (LeaderEpoch(epoch), Offset(end_offset));
+                self.mend(one, self.follower.on_diverging(now, told, |of| one.end_of(of))).await;
+                slice.rest().await;
                 continue;
             }
             match part.error {
-                ErrorCode::None if is_replica && part.diverging.is_some() => {
-                    self.cut_where_they_part(one, part.diverging).await;
-                }
                 ErrorCode::None if RecordBatch::is_of_old_format(part.records) => {
                     self.on_error(one, ErrorCode::UnsupportedForMessageFormat);
                 }
@@ -500,14 +466,7 @@ impl Copier {
 
     /// Notes whether it is still behind what is committed, and what it cost to get here.
     fn on_copied(&mut self, one: &Wanted, part: &Fetched<'_>) {
-        if self.manner == Manner::Client {
-            return;
-        }
-        if one.hosted.log.log_end().0 < part.high_watermark {
-            self.behind.insert(one.id, one.leader_epoch);
-        } else {
-            self.behind.remove(&one.id);
-        }
+        self.follower.on_copied(one.position(), Offset(part.high_watermark));
         let throttle = &self.shard.node.throttles.taken;
         if throttle.is_on() && self.is_making_up(one.id) {
             throttle.on_copied(part.records.len(), clock::now());
@@ -517,25 +476,26 @@ impl Copier {
     /// Whether a replica may have to wait, so that a large move leaves room for clients: nobody waits for it.
     fn is_making_up(&self, id: TopicPartition) -> bool {
         let (image, me) = (self.shard.image(), self.shard.node.id());
-        self.behind.contains_key(&id) && throttle::is_listed(&image, id, me, At::Follower)
+        self.follower.is_behind(id) && throttle::is_listed(&image, id, me, At::Follower)
     }
 
     /// Asks the leader for what follows; its answer as it came.
     async fn ask_for(&mut self, changes: &Changes, version: i16) -> Result<Answer, String> {
         let source = Rc::clone(&self.view.source.borrow());
         let is_replica = self.manner == Manner::Replica;
-        let parts = changes.asked.iter().map(Rc::as_ref).map(|Asked { one, at }| FetchPartition {
-            topic: match version >= BY_ID {
-                true => TopicRef::Id(one.id.topic_id),
-                false => TopicRef::Name(&one.topic),
-            },
-            partition: one.id.partition.0,
-            current_leader_epoch: one.leader_epoch,
-            fetch_offset: at.from.0,
-            last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
-            log_start_offset: if is_replica { at.start.0 } else { -1 },
-            partition_max_bytes: LIMITS.partition_max_bytes,
-        });
+        let parts =
+            changes.asked.iter().map(Rc::as_ref).map(|Asked { one, from, at }| FetchPartition {
+                topic: match version >= BY_ID {
+                    true => TopicRef::Id(one.id.topic_id),
+                    false => TopicRef::Name(&one.topic),
+                },
+                partition: one.id.partition.0,
+                current_leader_epoch: one.leader_epoch,
+                fetch_offset: from.0,
+                last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
+                log_start_offset: if is_replica { at.start.0 } else { -1 },
+                partition_max_bytes: LIMITS.partition_max_bytes,
+            });
         let mut out = Vec::new();
         self.connection.begin(&mut out, ApiKey::Fetch, version);
         let node = &self.shard.node;
@@ -585,40 +545,10 @@ impl Copier {
     fn replica_wait_ms(&self) -> i32 {
         match self.quiet {
             // What rests is to be asked for soon.
-            _ if !self.rests.is_empty() => REPLICA_RESTS.as_millis() as i32,
+            _ if self.follower.has_rests() => self.manner.rests_ms() as i32,
             QUIET_AFTER.. => quiet_wait_ms(self.shard.node.lag_ms_max()),
             _ => REPLICA_LIMITS.max_wait_ms,
         }
-    }
-
-    /// The leader's log has another end than the copy (KIP-595): what both may have stays.
-    async fn cut_where_they_part(&mut self, one: &Wanted, parts: Option<EpochEnd>) {
-        let Some(EpochEnd { epoch, end_offset }) = parts else { return };
-        let log = &one.hosted.log;
-        let (own, start) = (log.end_of_epoch(LeaderEpoch(epoch)).1, log.log_start());
-        let common = own.min(Offset(end_offset)).max(start);
-        if common < log.log_end() {
-            self.give_up(one, common).await;
-            self.rests.remove(&one.id);
-        } else if Offset(end_offset) < start {
-            // The leader ends before this copy begins: an unclean election.
-            self.begin_anew(one).await;
-        } else {
-            self.rest(one.id);
-        }
-    }
-
-    /// Gives up all that there is here.
-    async fn begin_anew(&mut self, one: &Wanted) {
-        let name = format!("{}-{}", one.topic, one.id.partition);
-        let (start, end) = (one.hosted.log.log_start(), one.hosted.log.log_end());
-        warning!(
-            "{name}: its leader has nothing of what is here, {start} to {end}: it is copied anew"
-        );
-        if let Err(why) = renewal::renew(&self.shard, one.id).await {
-            error!("{name} cannot be begun anew: {why}");
-        }
-        self.rest(one.id);
     }
 
     /// Waits for what was taken last: no more than that is ever not durable.
@@ -631,11 +561,6 @@ impl Copier {
         }
     }
 
-    /// Where to go on.
-    fn from(&self, one: &Wanted) -> Offset {
-        self.begins.get(&one.id).copied().unwrap_or_else(|| one.hosted.log.log_end())
-    }
-
     /// Appends what came.
     async fn take(&mut self, one: &Wanted, part: &Fetched<'_>) -> Option<Taken> {
         let hosted = &one.hosted;
@@ -644,7 +569,7 @@ impl Copier {
         let mut rest = part.records;
         // The first batch that is left may begin before the first record that is: only if there is none, the copy goes on
         // right there.
-        if let Some(begins) = self.begins.remove(&one.id)
+        if let Some(begins) = self.follower.on_records(one.id)
             && rest.is_empty()
         {
             let latest = hosted.log.latest_epoch().unwrap_or(LeaderEpoch(0));
@@ -655,31 +580,25 @@ impl Copier {
         }
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
             rest = behind;
-            let end = hosted.log.log_end();
-            if batch.last_offset() < end {
-                continue;
-            }
-            if !self.is_whole(batch, end, part.high_watermark) {
-                hosted.complain(&format!("a batch at offset {} came damaged", batch.base_offset()));
-                self.rest(one.id);
-                break;
-            }
-            if batch.base_offset() < hosted.log.log_start() && batch.record_count() == 0 {
-                // A gap there, of which the beginning is deleted here.
-                match self.fill(hosted, batch.last_offset().plus(1), batch.leader_epoch()) {
-                    Ok(()) => continue,
-                    Err(_) => break,
-                }
-            }
-            if batch.base_offset() < end {
-                // It was written anew there, over where the copy ends: it is taken as a whole.
-                self.give_up(one, batch.base_offset()).await;
-                return None;
-            }
-            let epoch = batch.leader_epoch();
-            let filled = self.fill(hosted, batch.base_offset(), epoch);
-            let appended = filled.and_then(|()| hosted.append_copied(&self.shard, batch, epoch));
-            if appended.is_err() {
+            let (base, epoch) = (batch.base_offset(), batch.leader_epoch());
+            let taken =
+                match self.follower.on_batch(one.position(), batch, Offset(part.high_watermark)) {
+                    Take::Known => Ok(()),
+                    Take::Damaged => {
+                        hosted.complain(&format!("a batch at offset {base} came damaged"));
+                        Err(ErrorCode::CorruptMessage)
+                    }
+                    Take::Fill(to) => self.fill(hosted, to, epoch),
+                    Take::After(mend) => {
+                        self.mend(one, mend).await;
+                        return None;
+                    }
+                    Take::Append => {
+                        let filled = self.fill(hosted, base, epoch);
+                        filled.and_then(|()| hosted.append_copied(&self.shard, batch, epoch))
+                    }
+                };
+            if taken.is_err() {
                 self.rest(one.id);
                 break;
             }
@@ -700,19 +619,6 @@ impl Copier {
             let _ = hosted.delete_records(Some(start)).await;
         }
         (end > before).then(|| Taken { id: one.id, hosted: Rc::clone(hosted), end, failures })
-    }
-
-    /// Whether a batch that comes behind `end` is as its leader wrote it.
-    fn is_whole(&self, batch: RecordBatch<'_>, end: Offset, high_watermark: i64) -> bool {
-        // No checksum covers the offset: one that no consumer may see yet is wrong.
-        let is_in_place = match self.manner {
-            // Gaps are in what is committed, of which a new leader may not know all.
-            Manner::Replica => {
-                batch.base_offset().0 <= end.0.max(high_watermark).saturating_add(GAP_MAX)
-            }
-            Manner::Client => batch.last_offset().0 < high_watermark,
-        };
-        batch.last_offset_delta() >= 0 && batch.crc_matches() && is_in_place
     }
 
     /// Brings the copy's end to an offset where nothing is left before it at the source.
@@ -738,35 +644,19 @@ impl Copier {
     async fn go_where_it_begins(&mut self, one: &Wanted) -> Result<(), String> {
         let index = one.id.partition.0;
         let start = start_offsets(&mut self.connection, &one.topic, &[index]).await?;
-        let own_end = one.hosted.log.log_end();
-        self.begins.remove(&one.id);
-        if let Some(start) = start.get(&index).filter(|start| own_end.0 < **start) {
-            // What became of its producers and their transactions is in what it has missed.
-            if own_end > Offset::ZERO && self.manner == Manner::Replica {
-                self.begin_anew(one).await;
-                return Ok(());
+        let start = start.get(&index).copied().map(Offset);
+        // Before the end is asked for: a new leader tells none until its followers have made up.
+        match self.follower.on_source_start(one.position(), start).zip(start) {
+            Some((Jump::BeginAnew, _)) => self.mend(one, Mend::BeginAnew).await,
+            Some((Jump::AfterDeleting, _)) if !forget_all(&one.hosted).await => self.rest(one.id),
+            Some((Jump::AtOnce | Jump::AfterDeleting, start)) => {
+                self.follower.jump_to(one.id, start)
             }
-            if own_end > Offset::ZERO && !forget_all(&one.hosted).await {
-                self.rest(one.id);
-                return Ok(());
+            None => {
+                let end = end_offsets(&mut self.connection, &one.topic, &[index]).await?;
+                let end = end.get(&index).copied().map(Offset);
+                self.mend(one, self.follower.on_source_end(one.position(), end)).await;
             }
-            // Before the end is asked for: a new leader tells none until its followers have made up.
-            self.begins.insert(one.id, Offset(*start));
-            return Ok(());
-        }
-        let end = end_offsets(&mut self.connection, &one.topic, &[index]).await?;
-        let Some(end) = end.get(&index) else {
-            self.rest(one.id);
-            return Ok(());
-        };
-        // Of what a replica has its leader tells with each fetch; here it would tell only what is committed.
-        if own_end > Offset(*end) && self.manner == Manner::Client {
-            self.give_up(one, Offset(*end)).await;
-        } else if own_end > Offset(*end) && one.hosted.log.latest_epoch().is_none() {
-            // Without records there is no epoch either by which the leader could tell.
-            self.begin_anew(one).await;
-        } else {
-            self.rest(one.id);
         }
         Ok(())
     }

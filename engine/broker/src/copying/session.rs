@@ -4,6 +4,7 @@ use crate::copying::source::Source;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::shard::shard::Shard;
 use model::{LeaderEpoch, Offset, TopicName, TopicPartition};
+use partition::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use wire::fetch::next_session_epoch;
@@ -32,20 +33,27 @@ impl Wanted {
         let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
         is_copy.then_some(Self { id, topic, hosted, leader_epoch })
     }
-}
 
-/// A copy as it was when more of it was asked for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Position {
-    pub(super) from: Offset,
-    pub(super) start: Offset,
-    /// What comes belongs right there, or nowhere.
-    pub(super) end: Offset,
-    pub(super) latest_epoch: Option<LeaderEpoch>,
+    pub(super) fn position(&self) -> Position {
+        let (id, leader_epoch, log) = (self.id, self.leader_epoch, &self.hosted.log);
+        let (start, end, latest_epoch) = (log.log_start(), log.log_end(), log.latest_epoch());
+        Position { id, leader_epoch, start, end, latest_epoch }
+    }
+
+    /// Where the records of an epoch, and of all before it, end.
+    pub(super) fn end_of(&self, epoch: LeaderEpoch) -> Offset {
+        self.hosted.log.end_of_epoch(epoch).1
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.id.partition)
+    }
 }
 
 pub(super) struct Asked {
     pub(super) one: Wanted,
+    pub(super) from: Offset,
+    /// The copy as it was then. What comes belongs right there, or nowhere.
     pub(super) at: Position,
 }
 
@@ -87,11 +95,9 @@ impl Session {
 
     /// Asks for a partition, unless the source knows that much.
     pub(super) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
-        let log = &one.hosted.log;
-        let (start, end, latest_epoch) = (log.log_start(), log.log_end(), log.latest_epoch());
-        let at = Position { from, start, end, latest_epoch };
-        if self.asked.get(&one.id).is_none_or(|before| before.at != at) {
-            let asked = Rc::new(Asked { one, at });
+        let at = one.position();
+        if self.asked.get(&one.id).is_none_or(|before| (before.from, before.at) != (from, at)) {
+            let asked = Rc::new(Asked { one, from, at });
             self.asked.insert(asked.one.id, Rc::clone(&asked));
             changes.asked.push(asked);
         }

@@ -19,7 +19,7 @@ pub(crate) enum Change {
     Ended,
 }
 
-fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     clock::now().0 / 1_000_000
 }
 

@@ -6,11 +6,12 @@
 mod source;
 mod topics;
 
-use crate::copying::copier::{Copier, Manner};
+use crate::copying::copier::Copier;
 use crate::copying::view::View;
 use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
+use partition::Manner;
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
 use std::rc::Rc;

@@ -1,0 +1,219 @@
+//! What a leader makes of its followers, and a follower of its leader's answers, as transcripts: `tests/transcripts`.
+
+use model::record_batch::stored_prefix;
+use model::{
+    BatchBuilder, BrokerId, Compression, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId,
+    TopicPartition,
+};
+use partition::{
+    Decision, Follower, InSyncReplicas, Jump, Manner, Mend, Placement, Position, Take,
+};
+use std::path::{Path, PathBuf};
+use transcript::{Command, check};
+
+const ID: TopicPartition = TopicPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
+
+fn directory(of: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/transcripts").join(of)
+}
+
+/// A follower of one partition, and its log.
+struct Copied {
+    follower: Follower,
+    /// Each epoch, and its first offset.
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    at: Position,
+    asked: Position,
+    now_ms: u64,
+}
+
+impl Copied {
+    fn new(manner: Manner) -> Self {
+        let (start, end) = (Offset::ZERO, Offset::ZERO);
+        let at = Position { id: ID, leader_epoch: None, start, end, latest_epoch: None };
+        Self { follower: Follower::new(manner), epochs: Vec::new(), at, asked: at, now_ms: 0 }
+    }
+
+    fn end_at(&mut self, end: Offset) {
+        self.epochs.retain(|(_, first)| *first < end);
+        (self.at.end, self.at.latest_epoch) = (end, self.epochs.last().map(|(epoch, _)| *epoch));
+    }
+
+    fn mend(&mut self, mend: Mend, command: &Command) -> String {
+        let fails = command.says("fails");
+        self.follower.on_mended(ID, mend, fails, self.now_ms);
+        match mend {
+            Mend::Cut(to) if !fails => self.end_at(to),
+            Mend::BeginAnew => {
+                self.at.start = Offset::ZERO;
+                self.end_at(Offset::ZERO);
+            }
+            Mend::Cut(_) | Mend::Keep(_) | Mend::Rest => {}
+        }
+        format!("{mend:?}")
+    }
+
+    fn take(&mut self, command: &Command) -> String {
+        let (base, epoch) = (command.number("base", 0), LeaderEpoch(command.number("epoch", 0)));
+        let (mut builder, offsets) = (BatchBuilder::default(), command.number("offsets", 1));
+        let mut bytes = match command.says("gap") {
+            true => builder.gap(offsets).to_vec(),
+            false => {
+                builder.begin(0);
+                (0..offsets).for_each(|_| builder.push(0, None, Some(b"v"), &[]));
+                builder.finish(Compression::None).to_vec()
+            }
+        };
+        let prefix =
+            stored_prefix(RecordBatch::split_first(&bytes).unwrap().0, Offset(base), epoch);
+        bytes[..prefix.len()].copy_from_slice(&prefix);
+        *bytes.last_mut().unwrap() ^= u8::from(command.says("damaged"));
+        let (batch, _) = RecordBatch::split_first(&bytes).unwrap();
+        let committed = Offset(command.number("committed", 0));
+        self.follower.on_records(ID);
+        let take = self.follower.on_batch(self.at, batch, committed);
+        match take {
+            Take::After(mend) => return self.mend(mend, command),
+            Take::Append | Take::Fill(_) => {
+                self.epochs.push((epoch, self.at.end));
+                self.end_at(batch.last_offset().plus(1));
+            }
+            Take::Known | Take::Damaged => {}
+        }
+        self.follower.on_copied(self.at, committed);
+        format!("{take:?}")
+    }
+
+    fn out_of_range(&mut self, command: &Command) -> String {
+        let [start, end] = ["start", "end"].map(|name| Some(Offset(command.number(name, 0))));
+        match self.follower.on_source_start(self.at, start) {
+            Some(Jump::BeginAnew) => self.mend(Mend::BeginAnew, command),
+            Some(jump) => {
+                self.follower.jump_to(ID, start.unwrap());
+                format!("{jump:?}")
+            }
+            None => self.mend(self.follower.on_source_end(self.at, end), command),
+        }
+    }
+
+    fn run(&mut self, command: &Command) -> String {
+        let (at, epochs) = (self.at, self.epochs.clone());
+        let end_of = |asked| epochs.iter().find(|one| one.0 > asked).map_or(at.end, |one| one.1);
+        let (epoch, end) =
+            (LeaderEpoch(command.number("epoch", -1)), Offset(command.number("end", 0)));
+        let said = match command.verb.as_str() {
+            "log" => {
+                let first = |word: &String| {
+                    let (epoch, first) = word.split_once('@').expect("epoch@offset");
+                    (LeaderEpoch(epoch.parse().unwrap()), Offset(first.parse().unwrap()))
+                };
+                self.epochs = command.words().iter().map(first).collect();
+                self.at.start = Offset(command.number("start", 0));
+                self.end_at(end);
+                "so".to_owned()
+            }
+            "ask" => {
+                self.now_ms += command.number("after_ms", 0);
+                self.follower.on_time(self.now_ms);
+                self.asked = at;
+                match self.follower.syncs_first(ID) {
+                    _ if self.follower.rests(ID) => "nothing".to_owned(),
+                    true => format!("from {}, once that is synced", self.follower.from(at)),
+                    false => format!("from {}", self.follower.from(at)),
+                }
+            }
+            "answer" => {
+                let counts = self.follower.is_answer_for(self.asked, at, !command.says("deposed"));
+                (if counts { "counts" } else { "is dropped" }).to_owned()
+            }
+            "compare" => {
+                self.at.leader_epoch = Some(LeaderEpoch(command.number("leader", 0)));
+                let asked = self.follower.epoch_to_compare(self.at);
+                asked.map_or("needless".to_owned(), |epoch| format!("epoch {}", epoch.0))
+            }
+            "epoch-ends" => match self.follower.on_epoch_end(at, (Some(epoch), end), end_of) {
+                Some(mend) => self.mend(mend, command),
+                None => "agreed".to_owned(),
+            },
+            "diverging" => self.mend(self.follower.on_diverging(at, (epoch, end), end_of), command),
+            "batch" => self.take(command),
+            "out-of-range" => self.out_of_range(command),
+            other => panic!("there is no command {other}"),
+        };
+        format!("{said}; log {}..{}", self.at.start, self.at.end)
+    }
+}
+
+#[test]
+fn replicas_follow() {
+    check(&directory("replica"), || Copied::new(Manner::Replica), Copied::run);
+}
+
+#[test]
+fn copies_of_another_cluster_follow() {
+    check(&directory("copy"), || Copied::new(Manner::Client), Copied::run);
+}
+
+const LAG_MS: u64 = 1000;
+const ALL: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
+
+/// Broker 1 leads three replicas, of which two are needed; its log ended at 100 when it began.
+struct Led {
+    replicas: InSyncReplicas,
+    end: Offset,
+    high_watermark: Offset,
+    fetches: u64,
+    now_ms: u64,
+}
+
+fn placement(partition_epoch: i32, in_sync: &[BrokerId]) -> Placement<'_> {
+    Placement { partition_epoch, replicas: &ALL, in_sync, in_sync_min: 2, is_recovering: false }
+}
+
+impl Led {
+    fn new() -> Self {
+        let (end, placed) = (Offset(100), placement(0, &ALL));
+        let replicas = InSyncReplicas::new((ALL[0], 1), &placed, |_| Some(1), end, 0);
+        Self { replicas, end, high_watermark: Offset::ZERO, fetches: 0, now_ms: 0 }
+    }
+
+    fn run(&mut self, command: &Command) -> String {
+        let ids = command.words().iter().filter_map(|word| word.parse().ok());
+        let (ids, state): (Vec<_>, _) = (ids.map(BrokerId).collect(), command.number("state", 0));
+        self.now_ms += command.number("after_ms", 0);
+        match command.verb.as_str() {
+            "append" => self.end = Offset(command.number("to", 0)),
+            "fetch" => {
+                self.fetches += 1;
+                let has = Offset::ZERO..Offset(command.number("from", 0));
+                let who = (ids[0], command.number("epoch", 1));
+                let counted = self.replicas.on_fetch(who, self.fetches, has, self.end, self.now_ms);
+                if let Err(why) = counted {
+                    return format!("{why:?}");
+                }
+            }
+            "metadata" => {
+                self.replicas.on_metadata(&placement(state, &ids), |_| Some(1), self.now_ms)
+            }
+            "accepted" => {
+                let now = Decision::Now { partition_epoch: state + 1, in_sync: ids };
+                self.replicas.on_decision(state, now);
+            }
+            "unanswered" => self.replicas.on_decision(state, Decision::Unknown),
+            other => panic!("there is no command {other}"),
+        }
+        let all_have = self.replicas.all_have(self.now_ms, LAG_MS).min(self.end);
+        self.high_watermark = self.high_watermark.max(all_have);
+        let proposal = self.replicas.propose(self.high_watermark, self.end, self.now_ms, LAG_MS);
+        let proposed = proposal.map_or(String::new(), |proposal| {
+            let ids: Vec<i32> = proposal.in_sync.iter().map(|(id, _)| id.0).collect();
+            format!("; proposes {ids:?} for state {}", proposal.partition_epoch)
+        });
+        format!("HighWatermark {}{proposed}", self.high_watermark)
+    }
+}
+
+#[test]
+fn leaders_count_their_followers() {
+    check(&directory("in_sync"), Led::new, Led::run);
+}
