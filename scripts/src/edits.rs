@@ -2,6 +2,8 @@
 //! removed, and work that is added.
 
 use crate::steps::{Done, top};
+use crate::switches::{body_around, with_switches};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -37,7 +39,24 @@ pub(crate) fn stale(list: &'static str, key: &str) -> Result<Vec<String>, String
     Ok(read(list, key)?.iter().filter_map(|edit| edit.original(&top()).err()).collect())
 }
 
+/// Builds edits into a copy, each behind its switch. `copy_checkout` takes them out again.
+pub(crate) fn apply_switched<'e>(edits: impl Iterator<Item = &'e Edit>, copy: &Path) -> Done {
+    let mut files: BTreeMap<&str, Vec<&Edit>> = BTreeMap::new();
+    edits.for_each(|edit| files.entry(&edit.file).or_default().push(edit));
+    for edits in files.values() {
+        let switch = |edit: &&'e Edit| (&*edit.name, &*edit.from, &*edit.to);
+        let switches: Vec<_> = edits.iter().map(switch).collect();
+        edits[0].write(copy, &with_switches(&edits[0].original(copy)?, &switches))?;
+    }
+    Ok(())
+}
+
 impl Edit {
+    /// Whether `apply_switched` takes it.
+    pub(crate) fn can_be_switched(&self) -> bool {
+        self.original(&top()).is_ok_and(|code| body_around(&code, &self.from).is_some())
+    }
+
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
         self.entry.get(key)?.as_str()
     }
@@ -57,16 +76,9 @@ impl Edit {
         }
     }
 
-    /// Replaces the text in a copy; returns the file as it was.
-    pub(crate) fn apply(&self, copy: &Path) -> Result<String, String> {
-        let original = self.original(copy)?;
-        self.write(copy, &original.replace(&self.from, &self.to))?;
-        Ok(original)
-    }
-
-    /// Puts back what `apply` returned.
-    pub(crate) fn restore(&self, copy: &Path, original: &str) -> Done {
-        self.write(copy, original)
+    /// Replaces the text in a copy.
+    pub(crate) fn apply(&self, copy: &Path) -> Done {
+        self.write(copy, &self.original(copy)?.replace(&self.from, &self.to))
     }
 
     fn write(&self, copy: &Path, text: &str) -> Done {

@@ -38,6 +38,7 @@ mod started;
 mod steps;
 mod structure;
 mod suites;
+mod switches;
 mod tail;
 mod tansu;
 mod three;
@@ -153,7 +154,7 @@ enum Verb {
     },
     /// Removes each rule of storage and coordinator in turn: their rig must notice every time
     Mutants {
-        /// Only those whose name holds this
+        /// Only those of this rig, or whose name holds this; several with | between
         #[arg(default_value = "")]
         only: String,
         /// Seeds that each may survive

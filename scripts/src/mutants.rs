@@ -1,8 +1,9 @@
 //! Removes each rule of storage and coordinator in turn, in a copy of the checkout, and demands that
-//! their rig notices.
+//! their rig notices. Most are built in at once, and switched on one by one.
 
 use crate::edits::{self, Edit, copy_checkout};
 use crate::steps::{Done, top};
+use crate::switches::SWITCH;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -52,6 +53,8 @@ impl Mutant {
 struct Workshop {
     copy: PathBuf,
     target: PathBuf,
+    /// The mutant that is switched on, if one is.
+    switched: String,
 }
 
 /// Some of the mutants, by the seeds that caught them before.
@@ -66,10 +69,12 @@ pub(crate) fn run_some() -> Done {
     run_chosen(chosen.map(|(_, mutant)| mutant).collect(), RUNS_OF_CHECK, false)
 }
 
-/// Runs the mutants whose name holds `only`, or that are of that rig, each with at most `runs` seeds. With `update` the seed
+/// Runs the mutants whose name holds one of the texts between the `|` of `only`, or that are of that rig, each with at most `runs` seeds. With `update` the seed
 /// that caught each is written into the list.
 pub(crate) fn run(only: &str, runs: u64, update: bool) -> Done {
-    let is_meant = |mutant: &Mutant| mutant.rig == only || mutant.edit.name.contains(only);
+    let is_meant = |mutant: &Mutant| {
+        only.split('|').any(|only| mutant.rig == only || mutant.edit.name.contains(only))
+    };
     let chosen = read()?.into_iter().filter(is_meant).collect();
     run_chosen(chosen, runs, update)
 }
@@ -88,7 +93,10 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool) -> Done {
         std::fs::read_to_string(top().join(LIST)).map_err(|error| format!("{LIST}: {error}"))?;
     // Cargo tells crates of two checkouts apart by their directories alone: in one target a mutant would be taken for ours.
     let target = top().join("target/mutants/target");
-    let place = Workshop { copy: copy_checkout("mutants")?, target };
+    let mut place = Workshop { copy: copy_checkout("mutants")?, target, switched: String::new() };
+    let (switched, alone): (Vec<_>, Vec<_>) =
+        chosen.iter().partition(|mutant| mutant.edit.can_be_switched());
+    edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &place.copy)?;
     let is_asked = |rig: &str| chosen.iter().any(|m| m.by.is_none() && m.rig == rig);
     for rig in RIGS.into_iter().filter(|rig| is_asked(rig)) {
         if place.test(rig, seeds_of(rig, runs.min(50)), None)?.is_some() {
@@ -96,25 +104,24 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool) -> Done {
         }
     }
     let (mut missed, mut listed) = (Vec::new(), text);
-    for mutant in &chosen {
-        let name = &mutant.edit.name;
-        let original = mutant.edit.apply(&place.copy)?;
-        let start = Instant::now();
+    for (number, mutant) in switched.iter().chain(&alone).enumerate() {
+        let (name, start) = (&mutant.edit.name, Instant::now());
+        if number < switched.len() {
+            place.switched.clone_from(name);
+        } else {
+            mutant.edit.apply(&copy_checkout("mutants")?)?;
+        }
         // The seed that caught it before first: most changes leave it so.
         let by_tests = match &mutant.by {
-            Some(package) => place.fails(package)?,
+            Some(package) => place.fails(package).map_err(|error| format!("{name}: {error}"))?,
             None => false,
         };
         let rig = &mutant.rig;
-        let known = mutant.seed.and_then(|seed| place.test(rig, 1, Some(seed)).transpose());
-        let known = known.transpose();
-        let caught = match known {
-            _ if mutant.by.is_some() => Ok(None),
-            Ok(Some(seed)) => Ok(Some(seed)),
-            Ok(None) => place.test(rig, seeds_of(rig, runs), None),
-            Err(error) => Err(error),
+        let known = mutant.seed.filter(|_| mutant.by.is_none());
+        let caught = match known.map_or(Ok(None), |seed| place.test(rig, 1, Some(seed))) {
+            Ok(None) if mutant.by.is_none() => place.test(rig, seeds_of(rig, runs), None),
+            caught => caught,
         };
-        mutant.edit.restore(&place.copy, &original)?;
         let seconds = start.elapsed().as_secs_f64();
         match caught.map_err(|error| format!("{name}: {error}"))? {
             Some(seed) => {
@@ -175,7 +182,10 @@ impl Workshop {
     fn cargo(&self, args: &[&str]) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.args(["test", "--quiet", "-p"]).args(args).current_dir(&self.copy);
-        cargo.env("CARGO_TARGET_DIR", &self.target).stdin(Stdio::null());
+        cargo
+            .env("CARGO_TARGET_DIR", &self.target)
+            .env(SWITCH, &self.switched)
+            .stdin(Stdio::null());
         cargo
     }
 
@@ -185,7 +195,10 @@ impl Workshop {
         let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
         // Not that it does not build. A test that aborts fails too.
         let said = String::from_utf8_lossy(&output.stderr);
-        Ok(!output.status.success() && said.contains("test failed, to rerun"))
+        match output.status.success() || said.contains("test failed, to rerun") {
+            true => Ok(!output.status.success()),
+            false => Err(format!("does not build:\n{said}")),
+        }
     }
 
     /// The first seed that fails, if one does.
