@@ -3,7 +3,7 @@
 use super::*;
 use crate::leaders::{GROUP_KEY, TRANSACTION_KEY, in_transaction};
 use crate::peer::{Peer, one_record};
-use model::{ErrorCode, Producer, TopicRef};
+use model::{ErrorCode, LeaderEpoch, Producer, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;
 use wire::{ApiKey, fetch, produce};
@@ -432,7 +432,7 @@ fn a_follower_that_ends_within_a_gap_is_given_the_rest_of_it() {
     let mut peer = run.peer_of(2);
     run.visit(async move |_| {
         for offset in [0, 1] {
-            let told = fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), offset).await;
+            let told = fetch_as(&mut peer, 3, TopicId::from_random([1; 16]), (offset, None)).await;
             let (_, records) = told.unwrap();
             let (gap, _) = model::RecordBatch::split_first(&records).unwrap();
             assert!(gap.crc_matches() && gap.last_offset().0 > 1, "{records:?}");
@@ -610,19 +610,20 @@ fn a_follower_tells_of_its_producers() {
 
 /// What a leader says to the second broker, which has nothing of a partition; `None`: it hangs up.
 async fn fetch_as_follower(peer: &mut Peer, topic: TopicId) -> Option<ErrorCode> {
-    fetch_as(peer, 2, topic, 0).await.map(|(error, _)| error)
+    fetch_as(peer, 2, topic, (0, None)).await.map(|(error, _)| error)
 }
 
-/// The same for any broker and offset, with the records.
+/// The same for any broker and end of its log, with the records.
 async fn fetch_as(
     peer: &mut Peer,
     id: i32,
     topic: TopicId,
-    offset: i64,
+    (offset, last_fetched_epoch): (i64, Option<LeaderEpoch>),
 ) -> Option<(ErrorCode, Vec<u8>)> {
     const VERSION: i16 = 15;
     let from = fetch::FetchAsk { partition: 0, offset };
-    let asked = [fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100)].into_iter();
+    let asked = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
+    let asked = [fetch::FetchPartition { last_fetched_epoch, ..asked }].into_iter();
     let who = fetch::Replica { id, epoch: -1, session_id: 0, session_epoch: -1, forgotten: &[] };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
     let put = |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(who), asked);
@@ -720,4 +721,30 @@ fn the_last_in_sync_has_lost_its_partition_and_gets_it_from_who_is_eligible() {
     (1..=3).for_each(|broker| run.start(broker));
     run.until_whole_for(Duration::from_millis(600));
     assert_eq!(run.read_all()[&name_of(WIDE, 0)], [(0, 7)]);
+}
+
+#[test]
+fn a_follower_whose_log_parts_from_the_leaders_commits_nothing() {
+    let mut run = calm();
+    run.world.pause(run.members[1].machine, Duration::from_millis(200));
+    let mut leader = run.peer_of(1);
+    let end = run.visit(async move |_| {
+        leader.produce(9, None, 1, (WIDE, 0), &one_record(7)).await.unwrap();
+        // It has a record, too: another one.
+        let (topic, has) = (TopicId::from_random([1; 16]), (1, Some(LeaderEpoch(5))));
+        assert_eq!(fetch_as(&mut leader, 2, topic, has).await, Some((ErrorCode::None, Vec::new())));
+        timer::sleep(Duration::from_millis(50)).await;
+        let got = leader.fetch_led(WIDE, None, &[(0, 0)], false, 100, 0).await.unwrap();
+        got[0].high_watermark
+    });
+    assert_eq!(end, 0);
+}
+
+#[test]
+fn a_reader_that_is_ahead_of_a_follower_is_not_sent_back() {
+    let mut run = calm();
+    let mut follower = run.peer_of(2);
+    let got =
+        run.visit(async move |_| follower.fetch_led(WIDE, None, &[(0, 5)], false, 100, 0).await);
+    assert_eq!(got.unwrap()[0].error, ErrorCode::OffsetNotAvailable);
 }
