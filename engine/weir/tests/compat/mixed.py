@@ -13,7 +13,6 @@ import random
 import re
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import sys
@@ -22,6 +21,7 @@ from collections import Counter
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from members import KINDS, Member, exchange
 from ports import free_port
 from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
@@ -190,10 +190,7 @@ def coordinator(port, name, kind):
     """Which broker has the coordinator of a name, as the one on this port says (FindCoordinator 1; 0: group, 1: transactions)."""
     text = name.encode()
     request = struct.pack(">hhih", 10, 1, 1, -1) + struct.pack(">h", len(text)) + text + struct.pack(">b", kind)
-    with socket.create_connection(("127.0.0.1", port), 10) as peer:
-        peer.sendall(struct.pack(">i", len(request)) + request)
-        with peer.makefile("rb") as answers:
-            answer = answers.read(struct.unpack(">i", answers.read(4))[0])
+    answer = exchange(port, request)
     error, message_bytes = struct.unpack(">hh", answer[8:12])
     return None if error else struct.unpack(">i", answer[12 + max(message_bytes, 0):][:4])[0]
 
@@ -210,6 +207,35 @@ def check_coordinators():
                 assert len(told) == 1 and None not in told, told
                 return True
             until(f"one coordinator of name-{number * 7919}, {kind}", agree)
+
+
+def hand_over_groups():
+    """Members stay, with what they have, while their coordinators go from Kafka to Weir and back: each reads the other's records."""
+    ports, members, had = WEIRS | {1: int(KAFKA.rsplit(":", 1)[1])}, [], {}
+    before = {index: one.replicas for index, one in partitions("__consumer_offsets").items()}
+
+    def place(replicas):
+        plan = plan_file("__consumer_offsets", replicas)
+        subprocess.run([WEIR, "cluster", "-b", KAFKA, "reassign", "execute", plan], check=True, capture_output=True, timeout=60)
+        is_led = lambda: all(one.leader == replicas[index][0] for index, one in partitions("__consumer_offsets").items())
+        until("other coordinators", lambda: hand_leadership_back() or is_led())
+
+    def has(member, port):
+        error = member.beat(port)
+        # 14 to 16: the coordinator is not there yet.
+        if error not in (0, 14, 15, 16):
+            sys.exit(f"the member of {member.group} is refused with {error}")
+        command = [WEIR, "group", "members", member.group, "--format", "json", "-b", KAFKA]
+        (row,) = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
+        return not error and row["assignment"] and [row[name] for name in ("consumer_id", "client_id", "host", "assignment")]
+
+    for step, leader in enumerate([1, 5, 1, 6]):
+        place({index: sorted(ports, key=lambda node: node != leader) for index in before})
+        members += [Member(kind, f"{kind}-of-{leader}", TOPIC) for kind in KINDS if step < 2]
+        for member in members:
+            now = until(f"{member.group} at broker {leader}", lambda: has(member, ports[leader]))
+            assert had.setdefault(member.group, now) == now, f"{member.group} had {had[member.group]}, and has {now} at broker {leader}"
+    place(before)
 
 
 def share(count):
@@ -473,6 +499,8 @@ def main():
     say("a log whose start is deleted moved to Kafka")
 
     if not QUICK:
+        hand_over_groups()
+        say("members of consumer, share and streams groups stay while their coordinators go between Kafka and Weir")
         share(1200)
         say("a share group gets each record once")
         between_disks(weirs[6])
