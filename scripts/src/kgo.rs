@@ -9,6 +9,20 @@ use std::process::{Command, Stdio};
 
 const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
 
+/// Builds `weir/tests/compat/witness.go` with franz-go, as `package@version`; returns the program.
+pub(crate) fn build_witness(package: &str) -> Result<String, String> {
+    let home = steps::top().join("target/compat/witness");
+    let source = steps::top().join("engine/weir/tests/compat/witness.go");
+    let prepared = std::fs::create_dir_all(&home)
+        .and_then(|()| std::fs::copy(source, home.join("witness.go")))
+        .and_then(|_| std::fs::write(home.join("go.mod"), "module witness\n\ngo 1.24\n"));
+    prepared.map_err(|error| format!("{}: {error}", home.display()))?;
+    let dir = home.display().to_string();
+    steps::run("go", &["-C", &dir, "get", package])?;
+    steps::run("go", &["-C", &dir, "build"])?;
+    Ok(format!("{dir}/witness"))
+}
+
 /// Tests that passed and failed, by name; a skipped one is neither.
 pub(crate) fn run(
     package: &str,

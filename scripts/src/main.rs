@@ -231,7 +231,9 @@ fn main() -> ExitCode {
         Verb::Sim { rig, seed, runs } => check::sim(&rig, seed, runs),
         Verb::Kill { cycles, seed } => check::rig("storage", "kill_9", "WEIR_KILLS", cycles, seed),
         Verb::Mixed { kills } => mixed::run_apart(kills),
-        Verb::Chaos { troubles, seed } => mixed::run_chaos(troubles, seed),
+        Verb::Chaos { troubles, seed } => {
+            suites::franz_go().and_then(|franz_go| mixed::run_chaos(troubles, seed, &franz_go))
+        }
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {
             check::rig("overload", "bounded", "WEIR_CONNECTIONS", connections, 1)

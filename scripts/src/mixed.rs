@@ -3,10 +3,10 @@
 //! `compat quorum`: controllers of both vote together, and hand the cluster to each other.
 //! `chaos`: three nodes of Weir, each on a machine of its own as far as network and disk go, and what befalls machines.
 
-use crate::kafka;
 use crate::python::install_python;
 use crate::started::empty_home;
 use crate::steps::{self, Done, free_address, top};
+use crate::{kafka, kgo};
 use std::path::Path;
 
 /// Brokers that a short run kills and starts again.
@@ -69,13 +69,19 @@ pub(crate) fn run_quorum() -> Done {
 }
 
 /// One trouble after the other.
-pub(crate) fn run_chaos(troubles: u64, seed: u64) -> Done {
+pub(crate) fn run_chaos(troubles: u64, seed: u64, franz_go: &str) -> Done {
     println!("==> {troubles} troubles of three nodes, seed {seed}");
     let [python, script] = script("chaos.py")?;
     let (home, weir) = (empty_home()?.display().to_string(), program()?);
     let (troubles, seed) = (troubles.to_string(), seed.to_string());
     // Its interfaces and mounts end with it.
-    let apart = ["--net", "--mount", &python, &script, &weir, &home, &troubles, &seed];
+    let mut apart = vec!["--net", "--mount", &python, &script, &weir, &home, &troubles, &seed];
+    let witness =
+        steps::works("go", &["version"]).then(|| kgo::build_witness(franz_go)).transpose()?;
+    match &witness {
+        Some(witness) => apart.push(witness),
+        None => println!("    SKIPPED franz-go's second opinion: there is no Go"),
+    }
     steps::run("unshare", &apart)
 }
 

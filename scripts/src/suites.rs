@@ -132,6 +132,11 @@ impl Expected {
     }
 }
 
+/// The franz-go whose suite is run, as Go names it.
+pub(crate) fn franz_go() -> Result<String, String> {
+    Expected::of("kgo").map(|kgo| format!("{}@v{}", kgo.package, kgo.version))
+}
+
 /// Whose tests it has.
 fn list_of(suite: &str) -> &str {
     if suite == LIBRDKAFKA_CONSUMER { "librdkafka" } else { suite }

@@ -1,12 +1,13 @@
 """Three nodes, each in a network namespace with a disk of its own, and one trouble after the other, while clients go on.
 
-Arguments: the program weir, a directory, how many troubles, a seed. Needs root; who starts it gives it namespaces of its own
+Arguments: the program weir, a directory, how many troubles, a seed, and witness.go as a program if there is Go. Needs root; who starts it gives it namespaces of its own
 for the network and for mounts, so that nothing of it outlives this program.
 In the end what was acknowledged with acks=all is there, once, in its order, whoever leads; transactions are whole or not there.
 """
 
 import atexit
 import fcntl
+import glob
 import json
 import os
 import random
@@ -28,7 +29,7 @@ SERVERS = ",".join(f"10.77.0.{node}:9092" for node in NODES)
 NOBODY = "02:00:00:00:00:fe"
 # EXT4_IOC_SHUTDOWN, without writing the file system's journal: nothing more reaches the device.
 SHUT_DOWN, AT_ONCE = 0x8004587D, 2
-TOPICS = {"written": 3, "exact": 3}
+TOPICS = {"written": 3, "exact": 3, "franz": 3}
 rng = random.Random(SEED)
 
 
@@ -118,6 +119,14 @@ class Node:
         self.kill()
         shutil.rmtree(os.path.join(self.disk, "data"))
 
+    def rot(self):
+        """A bit flips in a file of its controller."""
+        self.kill()
+        files = glob.glob(os.path.join(self.disk, "data", "__cluster_metadata-0", "*"))
+        with open(rng.choice(sorted(filter(os.path.getsize, files))), "r+b") as file:
+            at = rng.randrange(os.path.getsize(file.name))
+            os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 1 << rng.randrange(8)]), at)
+
     def lose(self, address):
         """What this node sends to an address gets lost."""
         run("ip", "-n", self.name, "neigh", "replace", address, "lladdr", NOBODY, "nud", "permanent", "dev", "eth0")
@@ -162,6 +171,9 @@ def trouble(kind, node):
     if kind == "wipe":
         machine.wipe()
         return machine.start
+    if kind == "rot":
+        machine.rot()
+        return machine.start
     if kind == "pause":
         machine.signal(signal.SIGSTOP)
         return lambda: machine.signal(signal.SIGCONT)
@@ -187,7 +199,7 @@ def trouble(kind, node):
 
 
 KINDS = ["kill"] * 4 + ["pause", "pause", "stop", "wipe", "full disk", "kill all", "cut from its peers", "cut from all"]
-KINDS += ["power cut", "power cut", "cut from one", "speaks to nobody", "hears nobody"]
+KINDS += ["power cut", "power cut", "cut from one", "speaks to nobody", "hears nobody", "rot"]
 
 
 def rows(*arguments):
@@ -237,6 +249,11 @@ def check(what):
     transactor.check(lambda: read(SERVERS, "exact", TOPICS["exact"], within=300))
     left = keeper.check(lambda: read(SERVERS, "kept", 1))
     say(f"compaction has left {left} of {max(keeper.acknowledged.values())} records, and the last of each key")
+    for witness in second_opinions:
+        print(file=witness.stdin, flush=True)
+        told = witness.stdout.readline().strip()
+        assert told.isdigit() and int(told), f"{what}: franz-go: {told}"
+        say(f"franz-go finds its {told} acknowledged records")
 
 
 def end_all():
@@ -257,6 +274,8 @@ compacted = ["cleanup.policy=compact", "segment.ms=3000", "min.cleanable.dirty.r
 until("the topic kept", lambda: weir("topic", "create", "kept", *[f"--config={setting}" for setting in compacted]))
 keeper, worker = Keeper(SERVERS, "kept"), Worker(SERVERS, "written")
 clients = [writer, transactor, keeper, worker]
+# It ends with its input.
+second_opinions = [subprocess.Popen([program, SERVERS, "franz"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) for program in sys.argv[5:]]
 for client in clients:
     client.start()
 until("records", writer.written)
@@ -266,7 +285,7 @@ pauses = defaultdict(list)
 for number in range(TROUBLES):
     kind, node, seconds = rng.choice(KINDS), whom(), rng.choice([0.1, 1, 2, 4, 8])
     # Not where a disk is gone: two at once may take all that there is.
-    second = rng.choice([other for other in NODES if other != node]) if kind not in ("wipe", "kill all") and rng.random() < 0.15 else None
+    second = rng.choice([other for other in NODES if other != node]) if kind not in ("wipe", "rot", "kill all") and rng.random() < 0.15 else None
     writer.longest_pause()
     ends = [trouble(kind, node)]
     if second:
