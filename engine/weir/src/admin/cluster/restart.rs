@@ -14,6 +14,8 @@ use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica}
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Who has had all of the controllers' log so lately is one to count on.
 const CURRENT_WITHIN_MS: i64 = 5_000;
+/// Controllers that are there ask for the log twice a second: they are waited for so often, so long each time.
+const LOOKS_FOR_FETCHES: (u32, Duration) = (30, Duration::from_millis(100));
 
 /// What speaks against it, each with a subject and a reason.
 type Reasons = Vec<(String, String)>;
@@ -34,15 +36,32 @@ fn is_missed(node: i32, quorum: &DescribedQuorumPartition) -> bool {
     voters.len() < 3 && voters.iter().any(|one| one.replica_id == node)
 }
 
-/// Why the other controllers would be no majority.
-fn controllers_at_risk(node: i32, quorum: &DescribedQuorumPartition) -> Reasons {
+/// The time of the active controller, which has all of its own log; negative: it does not say.
+fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
+    quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
+}
+
+/// Why the other controllers would be no majority. Only those count that were heard since the `first` look: one that went a
+/// moment before it still seems current.
+fn controllers_at_risk(
+    node: i32,
+    first: &DescribedQuorumPartition,
+    quorum: &DescribedQuorumPartition,
+) -> Reasons {
     let voters = &quorum.current_voters;
+    if voters.len() < first.current_voters.len() {
+        return vec![("controllers".to_owned(), "one has just lost its vote".to_owned())];
+    }
     let has_part = voters.iter().any(|one| one.replica_id == node);
     if !has_part || is_missed(node, quorum) {
         return Vec::new();
     }
-    let now_ms = voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or_default();
-    let is_current = |at_ms: i64| at_ms >= 0 && now_ms - at_ms <= CURRENT_WITHIN_MS;
+    let (since_ms, now_ms) = (now_ms(first), now_ms(quorum));
+    let is_current = |one: &QuorumReplica| {
+        let at_ms = one.last_caught_up_timestamp;
+        let is_heard = at_ms.max(one.last_fetch_timestamp) >= since_ms;
+        is_heard && at_ms >= 0 && now_ms - at_ms <= CURRENT_WITHIN_MS
+    };
     // Old controllers do not say when that was.
     let tells = now_ms >= 0;
     // It is there with another disk, which has no vote yet, or never will.
@@ -55,7 +74,7 @@ fn controllers_at_risk(node: i32, quorum: &DescribedQuorumPartition) -> Reasons 
     };
     let others = voters.iter().filter(|one| one.replica_id != node);
     let away: Vec<i32> = others
-        .filter(|one| (tells && !is_current(one.last_caught_up_timestamp)) || lost_disk(one))
+        .filter(|one| (tells && !is_current(one)) || lost_disk(one))
         .map(|one| one.replica_id)
         .collect();
     let left = voters.len() - 1 - away.len();
@@ -64,6 +83,26 @@ fn controllers_at_risk(node: i32, quorum: &DescribedQuorumPartition) -> Reasons 
     }
     let why = format!("{away:?} away or behind, and {left} of {} are no majority", voters.len());
     vec![("controllers".to_owned(), why)]
+}
+
+/// The same, once those that are there have had time to be heard.
+async fn look_at_controllers(
+    cluster: &mut Cluster,
+    node: i32,
+    first: &DescribedQuorumPartition,
+) -> Result<Reasons, String> {
+    let (looks, pause) = LOOKS_FOR_FETCHES;
+    let mut reasons = controllers_at_risk(node, first, first);
+    for _ in 0..looks {
+        if reasons.is_empty() {
+            break;
+        }
+        timer::sleep(pause).await;
+        if let Some(now) = quorum(cluster).await? {
+            reasons = controllers_at_risk(node, first, &now);
+        }
+    }
+    Ok(reasons)
 }
 
 /// What its restart interrupts however well all are: there is no copy to go on with.
@@ -109,9 +148,12 @@ pub(super) async fn check(
         if !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
             return Err(format!("there is no node {node}"));
         }
+        let of_controllers = match &controllers {
+            Some(first) => look_at_controllers(cluster, node, first).await?,
+            None => Vec::new(),
+        };
         let all = all_partitions(cluster, Vec::new()).await?;
-        let mut reasons = partitions_at_risk(node, &all);
-        reasons.extend(controllers.iter().flat_map(|quorum| controllers_at_risk(node, quorum)));
+        let reasons = [partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
             tell_interrupted(cluster, node, &all).await?;
             if controllers.is_some_and(|quorum| is_missed(node, &quorum)) {
@@ -171,7 +213,14 @@ mod tests {
             let current_voters = (1..).zip(caught_up).map(voter).collect();
             DescribedQuorumPartition { current_voters, ..Default::default() }
         };
-        let count = |node, caught_up: &[i64]| controllers_at_risk(node, &quorum(caught_up)).len();
+        let first = quorum(&[40_000]);
+        let at_risk = |node, now: &_| controllers_at_risk(node, &first, now).len();
+        let count = |node, caught_up: &[i64]| at_risk(node, &quorum(caught_up));
+        let just_now = quorum(&[100_000, 99_900, 99_800]);
+        let since = |caught_up: &[i64]| controllers_at_risk(1, &just_now, &quorum(caught_up)).len();
+        assert_eq!(since(&[103_000, 102_900, 99_800]), 1, "one went just before the first look");
+        assert_eq!(since(&[100_400, 100_400, 100_300]), 0);
+        assert_eq!(since(&[100_400, 100_400]), 1, "a new disk is taking the place of an old one");
         assert_eq!(count(1, &[100_000, 99_000, 98_000]), 0);
         assert_eq!(count(1, &[100_000, 99_000, 50_000]), 1);
         assert_eq!(count(3, &[100_000, 99_000, 50_000]), 0, "it is the one that is behind");
@@ -188,9 +237,9 @@ mod tests {
             replaced.current_voters[1].last_fetch_timestamp,
             replaced.observers[0].last_fetch_timestamp,
         ) = (98_000, 99_000);
-        assert_eq!(controllers_at_risk(1, &replaced).len(), 1, "its new disk has no vote yet");
-        assert_eq!(controllers_at_risk(2, &replaced).len(), 0);
+        assert_eq!(at_risk(1, &replaced), 1, "its new disk has no vote yet");
+        assert_eq!(at_risk(2, &replaced), 0);
         replaced.current_voters[1].last_fetch_timestamp = 100_000;
-        assert_eq!(controllers_at_risk(1, &replaced).len(), 0, "that is the disk of before");
+        assert_eq!(at_risk(1, &replaced), 0, "that is the disk of before");
     }
 }
