@@ -675,7 +675,8 @@ fn a_late_answer_of_who_led_before_is_not_taken() {
     run.world.set_link(old, follower, Link { delay: (slow, slow * 2), ..Link::default() });
     run.world.cut_link(new, follower, true);
     run.visit(async |mut leaders| leaders.produce(WIDE, 0, 1, &one_record(1)).await.unwrap());
-    run.elect_others();
+    // This partition alone: for new ones a fetch is given up in any case.
+    run.model().begin_move(WIDE, 0, &[2, 3].map(BrokerId));
     run.world.run_for(slow * 3);
     let mut peer = run.peer_of(3);
     let all = DescribeLogDirsRequest { topics: None };
