@@ -28,6 +28,11 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
                     renew_if_spared(&shard, id, "could not be opened").await;
                 }
             }
+            for id in shard.membership.given_up.take() {
+                if shard.replica(id).is_none() {
+                    try_to_renew(&shard, id).await;
+                }
+            }
         }
         let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
         let again_at = clock::now() + AGAIN_AFTER;
@@ -39,6 +44,10 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
 pub(super) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
     let Some(leader) = leader_with_all(shard, &shard.image(), id) else { return };
     warning!("partition {id}, which {which}, is copied anew from broker {leader}");
+    try_to_renew(shard, id).await;
+}
+
+async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
     if let Err(why) = renew(shard, id).await {
         error!("partition {id} cannot be begun anew, trying again: {why}");
     }
@@ -80,7 +89,14 @@ pub(crate) async fn renew(shard: &Rc<Shard>, id: TopicPartition) -> Result<(), S
             return Ok(());
         }
         // What was committed of the old records says nothing of those that come.
-        committed::note(&first).await?;
+        if let Err(why) = committed::note(&first).await {
+            // It is neither served nor refused now: nobody else would think of it.
+            let keep = move |shard: Rc<Shard>| async move {
+                shard.membership.given_up.borrow_mut().insert(id)
+            };
+            first.call(owner, keep).await;
+            return Err(why);
+        }
         let made = first.call(owner, move |shard| async move { shard.make_replica(id).await });
         made.await.map_err(said)
     };

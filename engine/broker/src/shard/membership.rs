@@ -29,6 +29,8 @@ pub(crate) struct Membership {
     pub(crate) proposed: RefCell<Vec<Proposed>>,
     /// Partitions where a follower may be slow: idle ones are not looked at.
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
+    /// Replicas that were given up, and are yet to be begun anew.
+    pub(crate) given_up: RefCell<BTreeSet<TopicPartition>>,
     /// Share groups whose members wait until others know where the group begins.
     pub(crate) beginning: Rc<Turns<String>>,
     /// Something is proposed, or the metadata says something new.

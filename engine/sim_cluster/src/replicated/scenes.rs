@@ -749,3 +749,31 @@ fn a_reader_that_is_ahead_of_a_follower_is_not_sent_back() {
         run.visit(async move |_| follower.fetch_led(WIDE, None, &[(0, 5)], false, 100, 0).await);
     assert_eq!(got.unwrap()[0].error, ErrorCode::OffsetNotAvailable);
 }
+
+#[test]
+fn a_replica_that_is_given_up_on_a_full_disk_is_copied_once_there_is_space() {
+    let mut run = calm();
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap());
+    run.until_whole_for(Duration::from_millis(1_200));
+    run.world.kill(run.members[2].machine);
+    run.world.run_for(Duration::from_millis(600));
+    let disk = run.members[2].disk.clone();
+    disk.lose(Path::new(&format!("/data/partitions/{}-0", TopicId::from_random([1; 16]))));
+    // It is registered, and has yet to hear what is to be.
+    let epoch = |run: &Run| run.model().cluster.brokers[&BrokerId(3)].epoch;
+    let (before, slow) = (epoch(&run), Duration::from_millis(20));
+    run.world.set_link(
+        run.controller_machine,
+        run.members[2].machine,
+        Link { delay: (slow, slow), ..Link::default() },
+    );
+    run.start(3);
+    run.wait("a registration", |run| epoch(run) != before);
+    run.world.run_for(slow * 2);
+    disk.set_capacity(Some(0));
+    run.world.run_for(Duration::from_secs(2));
+    assert!(!run.is_whole());
+    disk.set_capacity(None);
+    run.heal(2);
+    run.until_whole_for(Duration::from_millis(100));
+}
