@@ -43,7 +43,12 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
             if is_late {
                 *due = now + PATIENCE;
             }
+            let was_in_doubt = hosted.is_in_doubt();
             look_after(&shard, &hosted, is_late).await;
+            if was_in_doubt && !hosted.is_in_doubt() {
+                // Once it leads the others learn what is committed, and can give that.
+                known.remove(&id);
+            }
         }
     }
 }
