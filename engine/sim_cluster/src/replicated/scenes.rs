@@ -777,3 +777,22 @@ fn a_replica_that_is_given_up_on_a_full_disk_is_copied_once_there_is_space() {
     run.heal(2);
     run.until_whole_for(Duration::from_millis(100));
 }
+
+#[test]
+fn an_answer_waits_for_the_disk_of_a_follower() {
+    let mut run = calm();
+    let produce_ns = |run: &mut Run| {
+        run.visit(async |mut leaders| {
+            leaders.of(WIDE, 0).await.unwrap();
+            let began = runtime::clock::now();
+            leaders.produce(WIDE, 0, -1, &one_record(7)).await.unwrap();
+            runtime::clock::now().since(began)
+        })
+    };
+    // The first one makes files.
+    let [_, quick] = [(); 2].map(|()| produce_ns(&mut run));
+    run.world.run_for(Duration::from_millis(100));
+    run.members[1].disk.set_slowness(300);
+    let slow = produce_ns(&mut run);
+    assert!(slow > 4 * quick, "{slow} ns beside {quick} ns");
+}
