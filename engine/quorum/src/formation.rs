@@ -68,9 +68,9 @@ fn settings_of(own: &node::Settings) -> Settings {
 /// What another controller says of itself and the others.
 pub(crate) struct Found {
     pub(crate) cluster_id: String,
-    /// Who is active; -1: nobody.
-    pub(crate) leader: i32,
-    voters: Vec<VoterAt>,
+    /// Its own id, if it is active and knows what is committed.
+    pub(crate) active_as: Option<i32>,
+    pub(crate) voters: Vec<VoterAt>,
 }
 
 impl Found {
@@ -108,8 +108,9 @@ async fn describe(own: &node::Settings, server: &str) -> Result<Found, String> {
         host: one.host,
         port: one.port as u16,
     });
-    let (cluster_id, leader) = (cluster.cluster_id, cluster.controller_id);
-    Ok(Found { cluster_id, leader, voters: voters.collect() })
+    let active = quorum.metadata().filter(|told| told.error_code == 0 && told.high_watermark >= 0);
+    let active_as = active.map(|told| told.leader_id);
+    Ok(Found { cluster_id: cluster.cluster_id, active_as, voters: voters.collect() })
 }
 
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.

@@ -79,8 +79,8 @@ pub(crate) enum Read {
     /// It is a new controller.
     Nothing,
     Known(Identity),
-    /// What is wrong with the file.
-    Damaged(String),
+    /// What is wrong with the file, and what it seems to say.
+    Damaged(String, Option<Identity>),
 }
 
 /// What was kept.
@@ -109,7 +109,10 @@ pub(crate) async fn read_any(dir: &Path) -> Result<Read, String> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Nothing),
         Err(error) => return Err(format!("{}: read failed: {error}", path.display())),
     };
-    let damaged = |why| Read::Damaged(format!("{}: is damaged: {why}", path.display()));
+    let damaged = |why| {
+        let why = format!("{}: is damaged: {why}", path.display());
+        Read::Damaged(why, serde_json::from_slice(&bytes).ok())
+    };
     Ok(decode(&bytes).map_or_else(damaged, Read::Known))
 }
 

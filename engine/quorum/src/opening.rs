@@ -10,6 +10,7 @@ use crate::log::Log;
 use crate::node::{Handle, Settings, now_ms};
 use crate::voters::VoterAt;
 use runtime::timer;
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -37,7 +38,12 @@ pub(crate) async fn open(
             return Ok(Some((identity, files, log)));
         }
         (Read::Known(known), Some(why)) => (Some(known), why),
-        (Read::Damaged(why), _) | (Read::Nothing, Some(why)) => (None, why),
+        (Read::Damaged(why, _), _) => (None, why),
+        (Read::Nothing, Some(why)) => {
+            return Err(format!(
+                "{why}; no controller of Weir has kept these files, and they stay: give an empty metadata.log.dir"
+            ));
+        }
     };
     let others = others(settings, known.as_ref(), &log);
     if others.is_empty() {
@@ -47,7 +53,7 @@ pub(crate) async fn open(
         ));
     }
     let own = known.map(|known| known.cluster_id).or_else(|| settings.member_of.clone());
-    let Some(found) = until_others_decide(settings, handle, &others, own, &why).await else {
+    let Some(found) = until_others_decide(settings, handle, others, own, &why).await else {
         return Ok(None);
     };
     (settings.tell)(true, &format!("{why}; it is copied from the others: replace that disk"));
@@ -60,17 +66,15 @@ pub(crate) async fn open(
 }
 
 /// Where other controllers are, if any of them votes.
-fn others(settings: &Settings, known: Option<&Identity>, log: &Log) -> Vec<String> {
+fn others(settings: &Settings, known: Option<&Identity>, log: &Log) -> BTreeSet<String> {
     let said = log.voters_at(i64::MAX).map(|(_, voters)| voters);
     let voters = known.map(|known| &known.voters[..]).or(said).unwrap_or_default();
     let others = voters.iter().filter(|voter| voter.id != settings.node_id);
-    let mut all: Vec<String> = others.map(VoterAt::address).collect();
+    let mut all: BTreeSet<String> = others.map(VoterAt::address).collect();
     if voters.is_empty() || !all.is_empty() {
         all.extend(settings.servers.iter().cloned());
     }
     all.retain(|address| *address != format!("{}:{}", settings.host, settings.port));
-    all.sort();
-    all.dedup();
     all
 }
 
@@ -78,27 +82,28 @@ fn others(settings: &Settings, known: Option<&Identity>, log: &Log) -> Vec<Strin
 async fn until_others_decide(
     settings: &Settings,
     handle: &Handle,
-    others: &[String],
+    mut others: BTreeSet<String>,
     cluster_id: Option<String>,
     why: &str,
 ) -> Option<Found> {
     let mut tell_at = now_ms() + TELL_EVERY_MS;
     while !handle.stop.load(Ordering::Relaxed) {
-        for server in others {
-            let found = formation::ask(settings, server).await.filter(|found| {
-                let is_own = cluster_id.iter().all(|own| *own == found.cluster_id);
-                is_own && found.leader >= 0 && found.leader != settings.node_id
-            });
-            if found.is_some() {
-                return found;
+        for server in others.clone() {
+            let found = formation::ask(settings, &server).await;
+            let is_own = |found: &Found| cluster_id.iter().all(|own| *own == found.cluster_id);
+            let Some(found) = found.filter(is_own) else { continue };
+            // By its own word: a follower may name one that is gone.
+            if found.active_as.is_some_and(|id| id != settings.node_id) {
+                return Some(found);
             }
+            let more = found.voters.iter().filter(|voter| voter.id != settings.node_id);
+            others.extend(more.map(VoterAt::address));
         }
         if now_ms() >= tell_at {
             tell_at = now_ms() + TELL_EVERY_MS;
             let text = format!(
-                "{why}; it is copied once the other controllers ({}) have elected one of them; if they never can, see \
-                 `weir decide-alone`",
-                others.join(", ")
+                "{why}; it is copied once the other controllers {others:?} have elected one of them; if they never can, see \
+                 `weir decide-alone`"
             );
             (settings.tell)(true, &text);
         }

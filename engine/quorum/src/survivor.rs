@@ -9,6 +9,7 @@ use crate::kept::{self, Identity, Read};
 use crate::log::Log;
 use crate::voters::{self, VoterAt};
 use consensus::{Kept, LogEnd};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// A controller that does not run.
@@ -26,10 +27,15 @@ impl Survivor {
     /// # Errors
     /// It runs, is none, or nothing of it is whole.
     pub async fn open(dir: &Path) -> Result<Self, String> {
-        let known = match kept::read_any(dir).await? {
-            Read::Known(known) => Some(known),
-            Read::Nothing => None,
-            Read::Damaged(why) => return Err(why),
+        let (known, of_identity) = match kept::read_any(dir).await? {
+            Read::Known(known) => (Some(known), None),
+            Read::Nothing => (None, None),
+            // Vote and voters are written anew; brokers would notice a wrong cluster.
+            Read::Damaged(why, Some(mut seems)) => {
+                seems.synced_to = 0;
+                (Some(seems), Some(why))
+            }
+            Read::Damaged(why, None) => return Err(why),
         };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
             format!(
@@ -39,11 +45,14 @@ impl Survivor {
         })?;
         match Files::open(dir, identity.synced_to).await? {
             (_, log, Some(why)) if log.end().offset == 0 => Err(why),
-            (files, log, damage) => Ok(Self { dir: dir.to_owned(), identity, files, log, damage }),
+            (files, log, damage) => {
+                let damage = damage.or(of_identity);
+                Ok(Self { dir: dir.to_owned(), identity, files, log, damage })
+            }
         }
     }
 
-    /// What is wrong with its log behind `end`, if that had more.
+    /// What has rotted, if anything: its log may have had more.
     #[must_use]
     pub fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
@@ -76,8 +85,12 @@ impl Survivor {
     /// The others that vote, by their ids, and HOST:PORT of each.
     #[must_use]
     pub fn others(&self) -> Vec<(i32, String)> {
-        let others = self.voters().into_iter().filter(|voter| voter.id != self.node_id());
-        others.map(|voter| (voter.id, voter.address())).collect()
+        // What is left of a damaged log may be from before they came.
+        let kept = self.identity.voters.iter().filter(|_| self.damage.is_some()).cloned();
+        let others =
+            self.voters().into_iter().chain(kept).filter(|voter| voter.id != self.node_id());
+        let others: BTreeSet<_> = others.map(|voter| (voter.id, voter.address())).collect();
+        others.into_iter().collect()
     }
 
     /// Has it be the only one that votes, from its next start on.
@@ -110,5 +123,49 @@ impl Survivor {
         self.identity.keep(Kept { epoch, voted_for: Some(me) });
         self.identity.synced_to = self.log.end().offset;
         Ok(kept::write(&self.dir, &self.identity).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime};
+
+    #[test]
+    fn who_has_rotted_knows_all_who_may_vote_and_can_go_on_alone() {
+        let (disk, dir) = (Disk::default(), Path::new("/m"));
+        let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
+        let body = async {
+            let mut identity = Identity::new(1);
+            let at = |id| VoterAt {
+                id,
+                directory_id: identity.directory_id,
+                host: "h".to_owned(),
+                port: 1,
+            };
+            let said = |voters: &[VoterAt], offset| {
+                batches::of_control(&[voters::record(voters, "C")], LogEnd { epoch: 1, offset })
+            };
+            let (alone, both) = (said(&[at(1)], 0), said(&[at(1), at(2)], 1));
+            (identity.voters, identity.cluster_id) = (vec![at(1), at(2)], "c".to_owned());
+            let (mut files, ..) = Files::open(dir, 0).await.unwrap();
+            assert!(files.write(None, 0, &[&alone[..], &both].concat()).await.is_ok());
+            assert!(kept::write(dir, &identity).await.is_ok());
+            drop(files);
+            let file = |name| dir.join(crate::files::LOG_DIR).join(name);
+            disk.flip_bit(&file("00000000000000000000.log"), alone.len() as u64 + 70, 0);
+            let text = runtime::fs::read(&file("controller.json")).await.unwrap();
+            disk.flip_bit(&file("controller.json"), text.len() as u64 - 3, 0);
+            let survivor = Survivor::open(dir).await.unwrap();
+            assert_eq!((survivor.end(), survivor.others()), ((1, 1), vec![(2, "h:1".to_owned())]));
+            survivor.decide_alone().await.unwrap();
+            let survivor = Survivor::open(dir).await.unwrap();
+            assert_eq!(
+                (survivor.end(), survivor.damage(), survivor.others()),
+                ((2, 2), None, Vec::new())
+            );
+        };
+        machine.block_on(body).unwrap();
     }
 }

@@ -109,7 +109,7 @@ pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
         );
         let others = survivor.others();
         if let Some(why) = survivor.damage() {
-            say!("what it had behind that is lost: {why}");
+            say!("{why}; it can only go on from what is whole");
         } else if others.is_empty() {
             say!("it is the only one that votes: start it");
             return Ok(());
