@@ -2,10 +2,15 @@
 
 use crate::shard::shard::Shard;
 use client::{Connection, Security, Settings, within};
+use model::LeaderEpoch;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::messages::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
+use wire::ApiKey;
+use wire::messages::{
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, LogFetchPartition,
+    LogFetchRequest, LogFetchTopic, METADATA_TOPIC_ID, ReplicaState,
+};
 
 /// A node that has not answered by then is asked no more: another one may be there for it.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -46,6 +51,39 @@ pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
     *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
     Ok(connection)
+}
+
+/// A fetch of their log behind an offset and the epoch of the record before, and the version in which it is spoken.
+///
+/// # Errors
+/// The controller speaks none that this program knows.
+pub(super) fn fetch(
+    shard: &Shard,
+    connection: &Connection,
+    leader_epoch: i32,
+    (fetch_offset, last_fetched_epoch): (i64, i32),
+    max_wait_ms: i32,
+) -> Result<(LogFetchRequest, i16), String> {
+    const VERSION: i16 = 17;
+    const BYTES_MAX: i32 = 8 * 1024 * 1024;
+    let partition = LogFetchPartition {
+        partition: 0,
+        current_leader_epoch: Some(LeaderEpoch(leader_epoch)),
+        fetch_offset,
+        last_fetched_epoch,
+        log_start_offset: 0,
+        partition_max_bytes: BYTES_MAX,
+        ..Default::default()
+    };
+    let request = LogFetchRequest {
+        max_wait_ms,
+        max_bytes: BYTES_MAX,
+        topics: vec![LogFetchTopic { topic_id: METADATA_TOPIC_ID, partitions: vec![partition] }],
+        cluster_id: Some(shard.node.cluster_id().to_owned()),
+        replica_state: ReplicaState { replica_id: shard.node.id().0, replica_epoch: -1 },
+        ..Default::default()
+    };
+    Ok((request, connection.version(ApiKey::Fetch, VERSION)?))
 }
 
 /// Has all shards know what this one knows: not each of them would notice that another controller is active now.

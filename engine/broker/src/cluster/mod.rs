@@ -38,7 +38,12 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
             None => std::future::pending().await,
         }
     };
-    runtime::race(registration::register(shard), failed).await?;
+    let registered = async {
+        // First: controllers that are not obeyed are to change nothing here.
+        seen::check(shard).await?;
+        registration::register(shard).await
+    };
+    runtime::race(registered, failed).await?;
     let member = Rc::new(Member::default());
     if let Some(handle) = handle.clone() {
         let member = Rc::clone(&member);

@@ -10,7 +10,7 @@ use crate::shard::shard::Shard;
 use client::{Connection, Fetcher, fetch_snapshot};
 use metadata::image::MetadataImage;
 use metadata::log::MetadataLog;
-use model::{ErrorCode, LeaderEpoch, TopicId};
+use model::{ErrorCode, TopicId};
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
 use std::cell::Cell;
@@ -21,16 +21,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::directory::catalog::Catalog;
 use storage::directory::topic_changes::{NotChanged, TopicChange};
-use wire::ApiKey;
-use wire::messages::{
-    LogFetchPartition, LogFetchRequest, LogFetchResponse, LogFetchTopic, LogFetchedPartition,
-    METADATA_TOPIC_ID, ReplicaState, SnapshotId,
-};
+use wire::messages::{LogFetchResponse, LogFetchedPartition, SnapshotId};
 
-/// The version of Fetch that is spoken with controllers.
-const VERSION: i16 = 17;
 const WAIT_MS: i32 = 500;
-const BYTES_MAX: i32 = 8 * 1024 * 1024;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 const TELL_EVERY: Duration = Duration::from_secs(30);
@@ -60,23 +53,20 @@ struct Observer {
     told: BTreeSet<String>,
     /// Not everything that the metadata says could be done.
     again_at: Option<Nanos>,
-    /// What the run before has seen, until the controllers have shown that they have it.
-    unproven: Option<Seen>,
     due: Rc<Due>,
 }
 
 /// See the file's first line. Ends only if it cannot go on.
 pub(super) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
-    let (unproven, due) = (Seen::noted(&shard).await, Rc::default());
+    let due = Rc::default();
     spawn(seen::note_for_ever(Rc::clone(&shard), Rc::clone(&due)));
     let mut observer = Observer {
         shard,
         member,
         log: MetadataLog::default(),
-        leader_epoch: unproven.map_or(0, |seen| seen.told_in),
+        leader_epoch: 0,
         told: BTreeSet::new(),
         again_at: None,
-        unproven,
         due,
     };
     let mut told_at = Nanos(0);
@@ -114,32 +104,13 @@ impl Observer {
     }
 
     async fn fetch(&mut self, connection: &mut Connection) -> Result<(), Failure> {
-        let version = connection.version(ApiKey::Fetch, VERSION)?;
-        let ((fetch_offset, last_fetched_epoch), max_wait_ms) = match self.unproven {
-            Some(seen) => ((seen.offset, seen.epoch), 0),
-            None => (self.log.end(), WAIT_MS),
-        };
-        let partition = LogFetchPartition {
-            partition: 0,
-            current_leader_epoch: Some(LeaderEpoch(self.leader_epoch)),
-            fetch_offset,
-            last_fetched_epoch,
-            log_start_offset: 0,
-            partition_max_bytes: BYTES_MAX,
-            ..Default::default()
-        };
-        let replica_id = self.shard.node.id().0;
-        let request = LogFetchRequest {
-            max_wait_ms,
-            max_bytes: BYTES_MAX,
-            topics: vec![LogFetchTopic {
-                topic_id: METADATA_TOPIC_ID,
-                partitions: vec![partition],
-            }],
-            cluster_id: Some(self.shard.node.cluster_id().to_owned()),
-            replica_state: ReplicaState { replica_id, replica_epoch: -1 },
-            ..Default::default()
-        };
+        let (request, version) = controllers::fetch(
+            &self.shard,
+            connection,
+            self.leader_epoch,
+            self.log.end(),
+            WAIT_MS,
+        )?;
         let sent_at = clock::now();
         let asked = connection.ask_within(&request, version, ANSWER_WITHIN);
         let gone = async { Err(self.until_replaced(sent_at).await) };
@@ -188,15 +159,8 @@ impl Observer {
             }
             error => {
                 self.leader_epoch = self.leader_epoch.max(epoch);
-                let is_behind = error == ErrorCode::UnknownLeaderEpoch;
-                return Err(Failure::Passes(match self.unproven.filter(|_| is_behind) {
-                    Some(seen) => format!("they are in epoch {epoch}, and {}", seen.explain()),
-                    None => error.name().to_owned(),
-                }));
+                return Err(Failure::Passes(error.name().to_owned()));
             }
-        }
-        if let Some(seen) = self.unproven.take() {
-            return check_has(&found, seen);
         }
         if found.snapshot_id.end_offset >= 0 {
             let who = Fetcher {
@@ -265,24 +229,11 @@ impl Observer {
         });
         self.note_applied();
         let (offset, epoch) = (self.log.applied(), self.log.applied_epoch());
-        self.due.set(Seen { offset, epoch, told_in: self.leader_epoch });
+        self.due.set(Seen { offset, epoch, told_in: self.leader_epoch, is_lost: false });
         self.member.is_caught_up.set(true);
         self.member.changed.notify();
         Ok(())
     }
-}
-
-/// Whether controllers that answer so to a fetch from there have what was seen. Of what a snapshot stands for that is known
-/// only by its end.
-fn check_has(found: &LogFetchedPartition, seen: Seen) -> Result<(), Failure> {
-    let SnapshotId { end_offset, epoch } = found.snapshot_id;
-    let is_earlier = end_offset >= 0 && (end_offset < seen.offset || epoch < seen.epoch);
-    if found.diverging_epoch.epoch >= 0 || is_earlier {
-        let why =
-            format!("the controllers have lost metadata that was committed: {}", seen.explain());
-        return Err(Failure::Stays(why));
-    }
-    Ok(())
 }
 
 /// Makes partitions that this broker is to have, and removes those that it is not to have any more.

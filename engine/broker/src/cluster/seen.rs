@@ -1,17 +1,26 @@
 //! How far the metadata was when this broker last obeyed it. Controllers that have less, by an old copy of their log, would
 //! have it remove the topics that came since.
 
+use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
+use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use model::ErrorCode;
+use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::timer;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::directory::notes::{self, METADATA_SEEN};
+use wire::messages::LogFetchResponse;
 
 /// It is written no more often than that. A note that is old only sees less.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const RETRY: Duration = Duration::from_millis(200);
+const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOST: &str = "lost";
 
 /// A place in the log of the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,11 +31,13 @@ pub(super) struct Seen {
     pub(super) epoch: i32,
     /// Of the controller that had it committed: every one from then on has it.
     pub(super) told_in: i32,
+    /// Controllers were found to lack it. Their log may grow to that length with other records, so they are not asked again.
+    pub(super) is_lost: bool,
 }
 
 impl Seen {
     /// The latest that a data directory knows of.
-    pub(super) async fn noted(shard: &Shard) -> Option<Self> {
+    async fn noted(shard: &Shard) -> Option<Self> {
         let mut latest = None;
         for dir in dirs(shard) {
             let noted = notes::noted(&[dir], METADATA_SEEN).await.ok().flatten();
@@ -37,22 +48,102 @@ impl Seen {
 
     fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
-        let offset = words.next()?.parse().ok()?;
+        let (offset, epoch) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
         Some(Self {
             offset,
-            epoch: words.next()?.parse().ok()?,
+            epoch,
             told_in: words.next()?.parse().ok()?,
+            is_lost: words.next() == Some(LOST),
         })
     }
 
+    async fn note(self, shard: &Shard) {
+        let lost = if self.is_lost { LOST } else { "" };
+        let text = format!("{} {} {} {lost}", self.offset, self.epoch, self.told_in);
+        for dir in dirs(shard) {
+            // A disk that refuses is told of by whoever has records for it.
+            let _ = notes::put(&[dir], METADATA_SEEN, text.trim_end()).await;
+        }
+    }
+
     /// For whoever reads that the controllers lack it.
-    pub(super) fn explain(self) -> String {
+    fn explain(self) -> String {
         format!(
             "this broker has seen their metadata up to offset {}, in epoch {}. If their log is an older copy, bring back the \
-             latest; or remove the file {METADATA_SEEN} from each of log.dirs, and the broker removes the topics and replicas that \
-             they do not know",
+             latest. Then remove the file {METADATA_SEEN} from each of log.dirs: the broker goes on, and removes the topics and \
+             replicas that they do not know",
             self.offset, self.told_in
         )
+    }
+
+    /// Whether the active controller lacks it. Of what a snapshot stands for that is known only by its end.
+    async fn is_lacked(self, shard: &Shard) -> Result<bool, String> {
+        let (mut connection, mut epoch) = (controllers::open(shard).await?, self.told_in);
+        loop {
+            let (request, version) =
+                controllers::fetch(shard, &connection, epoch, (self.offset, self.epoch), 0)?;
+            let mut answer: LogFetchResponse =
+                connection.ask_within(&request, version, ANSWER_WITHIN).await?;
+            let error = ErrorCode::from_code(answer.error_code);
+            if error == ErrorCode::InconsistentClusterId {
+                // Its registration says what to do about that.
+                return Ok(false);
+            }
+            let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+            let found = found.ok_or_else(|| error.name())?;
+            let (now, snapshot) = (found.current_leader.leader_epoch, found.snapshot_id);
+            match ErrorCode::from_code(found.error_code) {
+                ErrorCode::None => {
+                    let is_earlier =
+                        snapshot.end_offset < self.offset || snapshot.epoch < self.epoch;
+                    return Ok(
+                        found.diverging_epoch.epoch >= 0 || snapshot.end_offset >= 0 && is_earlier
+                    );
+                }
+                ErrorCode::FencedLeaderEpoch if now > epoch => epoch = now,
+                // It may also be one that was replaced, and has yet to notice.
+                ErrorCode::UnknownLeaderEpoch => {
+                    return Err(format!(
+                        "the controllers are in epoch {now}, and {}",
+                        self.explain()
+                    ));
+                }
+                error => return Err(error.name()),
+            }
+        }
+    }
+}
+
+/// Waits until the controllers have shown that they have what the run before has seen.
+///
+/// # Errors
+/// They have not.
+pub(super) async fn check(shard: &Shard) -> Result<(), String> {
+    let Some(mut seen) = Seen::noted(shard).await else { return Ok(()) };
+    let mut tell_at = Nanos(0);
+    while !seen.is_lost && shard.node.member_of.get().is_some() {
+        match seen.is_lacked(shard).await {
+            Ok(false) => return Ok(()),
+            Ok(true) => {
+                seen.is_lost = true;
+                seen.note(shard).await;
+            }
+            Err(why) => {
+                if clock::now() >= tell_at {
+                    tell_at = clock::now() + TELL_EVERY;
+                    warning!("not registered yet, trying again: {why}");
+                }
+                controllers::forget(shard);
+                timer::sleep(RETRY).await;
+            }
+        }
+    }
+    match seen.is_lost {
+        true => Err(format!(
+            "the controllers have lost metadata that was committed: {}",
+            seen.explain()
+        )),
+        false => Ok(()),
     }
 }
 
@@ -77,11 +168,7 @@ pub(super) async fn note_for_ever(shard: Rc<Shard>, due: Rc<Due>) {
         if shard.stopping.get() {
             return;
         }
-        let text = format!("{} {} {}", seen.offset, seen.epoch, seen.told_in);
-        for dir in dirs(&shard) {
-            // A disk that refuses is told of by whoever has records for it.
-            let _ = notes::put(&[dir], METADATA_SEEN, &text).await;
-        }
+        seen.note(&shard).await;
         timer::sleep(NOTE_EVERY).await;
     }
 }
