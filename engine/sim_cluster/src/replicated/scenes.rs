@@ -796,3 +796,22 @@ fn an_answer_waits_for_the_disk_of_a_follower() {
     let slow = produce_ns(&mut run);
     assert!(slow > 4 * quick, "{slow} ns beside {quick} ns");
 }
+
+#[test]
+fn where_all_brokers_are_fenced_a_client_is_still_told_of_one() {
+    let mut run = calm();
+    let mut peer = run.peer_of(1);
+    let look = async move |_| {
+        let (all, mut fewest) =
+            (MetadataRequest { topics: None, ..Default::default() }, usize::MAX);
+        for _ in 0..50 {
+            let told: MetadataResponse = peer.ask(&all, 9).await.unwrap();
+            if told.topics[0].partitions.iter().all(|one| one.leader_id < 0) {
+                fewest = fewest.min(told.brokers.len());
+            }
+            timer::sleep(Duration::from_millis(1)).await;
+        }
+        fewest
+    };
+    assert_eq!(run.visit_while(look, |run| run.model().on_time(u64::MAX)), 1);
+}

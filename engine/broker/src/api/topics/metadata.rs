@@ -76,7 +76,10 @@ pub(crate) async fn handle(
         rack: told.rack.map(str::to_owned),
     };
     let image = topics.image();
-    let brokers = node.told_brokers(request, &image).filter(|told| !told.is_fenced);
+    // Never none, as when all have just started: a client would drop all brokers that it knows.
+    let is_last = node.told_brokers(request, &image).all(|told| told.is_fenced);
+    let is_told = |told: &ToldBroker<'_>| !told.is_fenced || is_last && told.id == node.id().0;
+    let brokers = node.told_brokers(request, &image).filter(is_told);
     Ok(MetadataResponse {
         brokers: brokers.map(broker).collect(),
         cluster_id: Some(node.cluster_id().to_owned()),
