@@ -199,3 +199,28 @@ fn an_old_copy_of_the_controllers_log_removes_no_topic() {
     (1..=3).for_each(|node| run.start(node));
     run.wait("that it is given up", |run| has(run) == without);
 }
+
+#[test]
+fn who_is_elected_while_the_one_before_is_silent_is_followed_at_once() {
+    // It matters only if a follower is connecting to the silent one just then.
+    for wait_ms in (0..200).step_by(10) {
+        let mut run = calmed(Run::new(0, true));
+        run.world.run_for(Duration::from_millis(wait_ms));
+        let old = run.active_for(1);
+        let other = old % 3 + 1;
+        let epoch = |run: &Run| {
+            let kept = run.members[other as usize - 1].kept();
+            let told = kept.lines().find_map(|line| line.trim().strip_prefix(r#""epoch": "#));
+            told.unwrap().trim_end_matches(',').parse::<i32>().unwrap()
+        };
+        run.world.cut_power(run.members[old as usize - 1].machine);
+        let (before, began) = (epoch(&run), run.world.now());
+        while [-1, old].contains(&run.active_for(other)) {
+            assert!(run.world.now() < began + ENDING, "nobody is elected");
+        }
+        let elected_in = epoch(&run);
+        run.world.run_for(Duration::from_secs(1));
+        assert!(elected_in > before);
+        assert_eq!(epoch(&run), elected_in, "it has resigned, after {wait_ms} ms");
+    }
+}
