@@ -1,7 +1,8 @@
 //! The twin of the ring: operations on the simulated disk, each done after a drawn latency.
 
 use super::disk::{
-    BLOCK_BYTES, Disk, DiskState, Entry, Node, RECENT_WRITES, Verb, blocks_of, rename_all,
+    BLOCK_BYTES, Disk, DiskState, Entry, Node, RECENT_WRITES, Verb, below, blocks_of, changes_in,
+    remove_all, rename_all,
 };
 use super::network::{Done, MachineId, Network};
 use super::shared::{MachineClock, Place};
@@ -15,7 +16,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::io;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Waker;
@@ -488,7 +489,7 @@ impl SimulatedBackend {
             }
             None => return Err(not_found()),
         };
-        state.open.push((node, path.to_owned()));
+        state.open.push((node, path.into()));
         Ok(state.open.len() as i32 - 1)
     }
 
@@ -544,8 +545,8 @@ impl SimulatedBackend {
         if let Some(fault) = state.fault(Verb::List, path) {
             return Err(fault);
         }
-        let below = state.names.range(path.to_owned()..).take_while(|(p, _)| p.starts_with(path));
-        let children = below.map(|(p, _)| p).filter(|p| p.parent() == Some(path));
+        let children =
+            below(&state.names, path).map(|(p, _)| p).filter(|p| p.parent() == Some(path));
         Ok(children.filter_map(|p| Some(p.file_name()?.to_str()?.to_owned())).collect())
     }
 
@@ -558,7 +559,7 @@ impl SimulatedBackend {
             let entry = *state.names.get(from).ok_or_else(not_found)?;
             rename_all(&mut state.names, from, to);
             if entry == Entry::Directory && from.parent() == to.parent() {
-                state.durable_names.retain(|path, _| !path.starts_with(to));
+                remove_all(&mut state.durable_names, to);
                 rename_all(&mut state.durable_names, from, to);
                 state.renamed.push((from.to_owned(), to.to_owned()));
             }
@@ -614,7 +615,7 @@ impl SimulatedBackend {
 
     pub(crate) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
         if self.count_step() {
-            self.disk.state.borrow_mut().names.retain(|p, _| !p.starts_with(path));
+            remove_all(&mut self.disk.state.borrow_mut().names, path);
         }
         Ok(())
     }
@@ -658,12 +659,12 @@ impl SimulatedBackend {
         }
         state.renamed.retain(|(old, _)| old.parent() != Some(path));
         let DiskState { names, durable_names, .. } = &mut *state;
-        // A directory that went takes along what is in it: the next one of its name is another one.
-        let is_gone = |p: &&PathBuf| p.parent() == Some(path) && !names.contains_key(*p);
-        let gone: Vec<PathBuf> = durable_names.keys().filter(is_gone).cloned().collect();
-        durable_names.retain(|p, _| !gone.iter().any(|gone| p.starts_with(gone)));
-        for (name, entry) in names.iter().filter(|(p, _)| p.parent() == Some(path)) {
-            durable_names.insert(name.clone(), *entry);
+        for (name, entry) in changes_in(path, durable_names, names) {
+            match entry {
+                Some(entry) => drop(durable_names.insert(name, entry)),
+                // A directory that went takes along what is in it: the next one of its name is another one.
+                None => drop(remove_all(durable_names, &name)),
+            }
         }
         // The directory itself lasts once its name in its parent was made durable.
         Some(Ok(()))

@@ -8,8 +8,10 @@
 use crate::generator::Random;
 use crate::lasting::LastingMemory;
 use std::cell::RefCell;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -119,7 +121,7 @@ pub(super) struct DiskState {
     /// Directories that got another name beside their old one, in order. `durable_names` has the new ones, and a power
     /// cut may take them back: each with all that is in it, for it is one entry that changes.
     pub(super) renamed: Vec<(PathBuf, PathBuf)>,
-    pub(super) open: Vec<(usize, PathBuf)>,
+    pub(super) open: Vec<(usize, Rc<Path>)>,
     pub(super) next_write: u64,
     /// Writes under way: node and number.
     pub(super) in_flight: BTreeSet<(usize, u64)>,
@@ -216,6 +218,12 @@ impl Node {
         latest.map_or_else(|| self.durable.get(index), |(_, sector)| sector.bytes())
     }
 
+    /// Whether anything but zeroes may be there, now or after a power cut. Zeroes over zeroes need not be remembered.
+    fn holds(&self, index: u64) -> bool {
+        let durable = self.durable.0.get(index as usize);
+        durable.is_some_and(|sector| sector.0.is_some()) || self.pending.contains_key(&index)
+    }
+
     pub(super) fn write(&mut self, number: u64, position: u64, bytes: &[u8], durable: bool) {
         let end = position + bytes.len() as u64;
         let first = position / SECTOR_BYTES as u64;
@@ -233,7 +241,7 @@ impl Node {
             if durable {
                 self.pending.remove(&index);
                 self.durable.insert(index, sector);
-            } else {
+            } else if sector.0.is_some() || self.holds(index) {
                 self.pending.entry(index).or_default().push((number, sector));
             }
         }
@@ -284,7 +292,10 @@ impl Node {
 
     pub(super) fn set_len(&mut self, number: u64, len: u64) {
         if len < self.len {
-            let zeroes = vec![0; (self.len - len) as usize];
+            // Most of what is cut off was allocated ahead, and never written.
+            let written = self.pending.last_key_value().map_or(0, |(index, _)| index + 1);
+            let end = written.max(self.durable.0.len() as u64) * SECTOR_BYTES as u64;
+            let zeroes = vec![0; (end.clamp(len, self.len) - len) as usize];
             self.write(number, len, &zeroes, false);
             self.completed.insert(number);
         }
@@ -314,10 +325,58 @@ impl Node {
     }
 }
 
+/// A path and all below it: they are sorted behind it, and before the next name beside it that there could be.
+pub(super) fn below<'n>(
+    names: &'n BTreeMap<PathBuf, Entry>,
+    path: &'n Path,
+) -> impl Iterator<Item = (&'n PathBuf, &'n Entry)> {
+    let next = path.file_name().map(|name| {
+        let mut next = name.to_owned();
+        next.push("\0");
+        path.with_file_name(next)
+    });
+    names.range((Bound::Included(path.to_owned()), next.map_or(Bound::Unbounded, Bound::Excluded)))
+}
+
+/// The names in a directory that are not the same in both, each with what it is in `new`.
+pub(super) fn changes_in(
+    directory: &Path,
+    old: &BTreeMap<PathBuf, Entry>,
+    new: &BTreeMap<PathBuf, Entry>,
+) -> Vec<(PathBuf, Option<Entry>)> {
+    let (mut old, mut new) = (below(old, directory).peekable(), below(new, directory).peekable());
+    let mut changes = Vec::new();
+    loop {
+        let order = match (old.peek(), new.peek()) {
+            (None, None) => break,
+            // To compare paths takes long, and most are equal.
+            (Some((was, _)), Some((is, _))) if was.as_os_str() == is.as_os_str() => Ordering::Equal,
+            (Some((was, _)), Some((is, _))) => was.cmp(is),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+        };
+        let (was, is) = (old.next_if(|_| order.is_le()), new.next_if(|_| order.is_ge()));
+        let (name, _) = is.or(was).expect("one of them has it");
+        let [was, is] = [was, is].map(|one| one.map(|(_, entry)| *entry));
+        if was != is && name.parent() == Some(directory) {
+            changes.push((name.clone(), is));
+        }
+    }
+    changes
+}
+
+/// Takes a path away, and all below it.
+pub(super) fn remove_all(
+    names: &mut BTreeMap<PathBuf, Entry>,
+    path: &Path,
+) -> Vec<(PathBuf, Entry)> {
+    let all: Vec<PathBuf> = below(names, path).map(|(name, _)| name.clone()).collect();
+    all.iter().filter_map(|name| names.remove_entry(name)).collect()
+}
+
 /// Gives a path another name, and all below it.
 pub(super) fn rename_all(names: &mut BTreeMap<PathBuf, Entry>, from: &Path, to: &Path) {
-    let moved: Vec<_> = names.extract_if(.., |path, _| path.starts_with(from)).collect();
-    for (path, entry) in moved {
+    for (path, entry) in remove_all(names, from) {
         let below = path.strip_prefix(from).expect("below it");
         names.insert(to.components().chain(below.components()).collect(), entry);
     }
@@ -444,8 +503,8 @@ impl Disk {
     /// Loses everything under a path, durably: the disk was replaced, or somebody was careless.
     pub fn lose(&self, path: &Path) {
         let mut state = self.state.borrow_mut();
-        state.names.retain(|name, _| !name.starts_with(path));
-        state.durable_names.retain(|name, _| !name.starts_with(path));
+        remove_all(&mut state.names, path);
+        remove_all(&mut state.durable_names, path);
     }
 
     /// Cuts a file, now and durably.

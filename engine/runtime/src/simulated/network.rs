@@ -176,6 +176,15 @@ fn error(number: i32) -> std::io::Error {
     std::io::Error::from_raw_os_error(number)
 }
 
+/// In at most two copies: byte by byte it was a tenth of a run.
+fn take_front(queue: &mut VecDeque<u8>, bytes: usize) -> Vec<u8> {
+    let (first, second) = queue.as_slices();
+    let of_first = bytes.min(first.len());
+    let taken = [&first[..of_first], &second[..bytes - of_first]].concat();
+    queue.drain(..bytes);
+    taken
+}
+
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
@@ -604,7 +613,7 @@ impl Network {
             let bytes = stream.unsent.len().min(window).min(segment);
             let parcel = if bytes > 0 {
                 stream.unacknowledged += bytes;
-                Some(Parcel::Data(stream.unsent.drain(..bytes).collect()))
+                Some(Parcel::Data(take_front(&mut stream.unsent, bytes)))
             } else if stream.wants_fin && !stream.fin_sent && stream.unsent.is_empty() {
                 stream.fin_sent = true;
                 Some(Parcel::Fin)
@@ -652,7 +661,7 @@ impl Network {
             // Sometimes only a part has come.
             let bytes = if is_part && there > 1 { 1 + part as usize % there } else { there };
             was_full = stream.received.len() * 2 > stream.received_max;
-            let taken: Vec<u8> = stream.received.drain(..bytes).collect();
+            let taken = take_front(&mut stream.received, bytes);
             let result = match (taken.len(), stream.broken) {
                 (0, Some(errno)) if !stream.is_shut => -errno,
                 (bytes, _) => bytes as i32,
