@@ -38,7 +38,8 @@ impl Node {
         self.listeners[0].advertised.len()
     }
 
-    fn told(&self, request: &Request, shard: usize) -> ToldBroker<'_> {
+    /// A shard of this node, whatever the cluster knows of it.
+    pub(crate) fn told(&self, request: &Request, shard: usize) -> ToldBroker<'_> {
         let at: &Endpoint = &self.listeners[usize::from(request.listener)].advertised[shard];
         let (host, port) = (&*at.host, at.port);
         ToldBroker { id: self.told_id(shard), host, port, rack: None, is_fenced: false }

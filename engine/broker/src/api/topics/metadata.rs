@@ -76,12 +76,14 @@ pub(crate) async fn handle(
         rack: told.rack.map(str::to_owned),
     };
     let image = topics.image();
-    // Never none, as when all have just started: a client would drop all brokers that it knows.
-    let is_last = node.told_brokers(request, &image).all(|told| told.is_fenced);
-    let is_told = |told: &ToldBroker<'_>| !told.is_fenced || is_last && told.id == node.id().0;
-    let brokers = node.told_brokers(request, &image).filter(is_told);
+    let there = node.told_brokers(request, &image).filter(|told| !told.is_fenced);
+    let mut brokers: Vec<MetadataBroker> = there.map(broker).collect();
+    // Never none, as when all have just started: librdkafka would drop all brokers that it knows, for good (its issue 5301).
+    if brokers.is_empty() {
+        brokers.push(broker(node.told(request, 0)));
+    }
     Ok(MetadataResponse {
-        brokers: brokers.map(broker).collect(),
+        brokers,
         cluster_id: Some(node.cluster_id().to_owned()),
         controller_id: node.id().0,
         topics: found,
