@@ -78,6 +78,11 @@ impl MetadataLog {
         while self.waiting.back().is_some_and(|last| last.end > end || last.epoch > epoch) {
             self.waiting.pop_back();
         }
+        self.check_applied(epoch, end)
+    }
+
+    /// Whether a log that goes as far as this can have all that was applied.
+    fn check_applied(&self, epoch: i32, end: i64) -> Result<(), String> {
         if end < self.applied.0 || epoch < self.applied.1 {
             let applied = self.applied.0;
             return Err(format!(
@@ -105,10 +110,11 @@ impl MetadataLog {
     /// Takes a snapshot's file in place of all records before its end.
     ///
     /// # Errors
-    /// It is cut short or damaged, or as `commit`.
+    /// It is cut short, damaged or older than what was applied, or as `commit`.
     pub fn load(&mut self, snapshot: &[u8], end: i64, epoch: i32) -> Result<(), String> {
         const HEADER: i16 = 3;
         const FOOTER: i16 = 4;
+        self.check_applied(epoch, end)?;
         let (mut cluster, mut kinds, mut rest) = (Cluster::default(), Vec::new(), snapshot);
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
             if !batch.crc_matches() {
@@ -252,5 +258,6 @@ mod tests {
         }
         log.load(&whole, 9, 1).unwrap();
         assert_eq!((log.applied(), log.cluster().topics.len()), (9, 1));
+        assert!(log.load(&whole, 8, 2).unwrap_err().contains("lost metadata from 8 on"));
     }
 }

@@ -108,7 +108,7 @@ async fn read(
     {
         let log = node.log.borrow();
         let begin = log.begin();
-        if end.offset < begin.offset {
+        if log.is_before_begin(end) {
             let snapshot_id = SnapshotId { end_offset: begin.offset, epoch: begin.epoch };
             return LogFetchedPartition { snapshot_id, ..Default::default() };
         }

@@ -125,6 +125,12 @@ impl Log {
         self.same = self.same.min(behind);
     }
 
+    /// Whether only the snapshot helps a log that ends so: it lacks some of that, or parts from this one within it.
+    pub(crate) fn is_before_begin(&self, other: LogEnd) -> bool {
+        let begin = self.begin();
+        other.offset < begin.offset || other.epoch < begin.epoch
+    }
+
     /// Where a log that ends so parts from this one; `None`: all of it is here, too.
     pub(crate) fn parts_from(&self, other: LogEnd) -> Option<LogEnd> {
         let later = self.batches.partition_point(|batch| batch.end.epoch <= other.epoch);
@@ -270,6 +276,11 @@ mod tests {
         assert_eq!((log.begin(), log.end()), (end(3, 5), end(4, 6)));
         assert_eq!(log.state_at(6).unwrap().features.len(), 2);
         assert_eq!((log.parts_from(end(3, 5)), log.same()), (None, 0));
+        let is_before = [end(3, 4), end(1, 5), end(2, 9), end(3, 5), end(3, 9)];
+        assert_eq!(
+            is_before.map(|other| log.is_before_begin(other)),
+            [true, true, true, false, false]
+        );
         // One from elsewhere replaces all that is no part of its log.
         log.replace_before(Snapshot::new(end(7, 6), Vec::new()).unwrap());
         assert_eq!((log.begin(), log.end()), (end(7, 6), end(7, 6)));

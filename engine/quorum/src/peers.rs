@@ -346,6 +346,7 @@ async fn take(
         if node.leader() != (leader.id, epoch) {
             return Err("another node leads".to_owned());
         }
+        check_committed(node, told.snapshot_id.end_offset)?;
         node.vote(|voter, at| voter.on_fetched(from, epoch, -1, at));
         node.log.borrow_mut().replace_before(snapshot);
         node.log_changed();
@@ -366,13 +367,8 @@ async fn take(
     Ok(())
 }
 
-/// The leader's log parts from this one: what both have stays.
-fn cut(node: &Node, theirs: LogEnd) -> Result<(), String> {
-    let common = {
-        let log = node.log.borrow();
-        let own = log.parts_from(theirs).unwrap_or(theirs);
-        own.offset.min(theirs.offset)
-    };
+/// This controller ends rather than give up what it knows to be committed from an offset on.
+fn check_committed(node: &Node, common: i64) -> Result<(), String> {
     let committed = node.high_watermark();
     if common < committed {
         let why = format!(
@@ -381,6 +377,17 @@ fn cut(node: &Node, theirs: LogEnd) -> Result<(), String> {
         node.fail(why.clone());
         return Err(why);
     }
+    Ok(())
+}
+
+/// The leader's log parts from this one: what both have stays.
+fn cut(node: &Node, theirs: LogEnd) -> Result<(), String> {
+    let common = {
+        let log = node.log.borrow();
+        let own = log.parts_from(theirs).unwrap_or(theirs);
+        own.offset.min(theirs.offset)
+    };
+    check_committed(node, common)?;
     let end = {
         let mut log = node.log.borrow_mut();
         log.truncate(common);
