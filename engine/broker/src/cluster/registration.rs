@@ -99,8 +99,8 @@ async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, String> {
         let noted = noted.map_err(|error| error.to_string())?;
         epochs.push(noted.and_then(|epoch| epoch.parse::<i64>().ok()));
     }
-    let is_same = epochs.iter().all(|epoch| *epoch == epochs[0]);
-    Ok(epochs[0].filter(|_| is_same).unwrap_or(-1))
+    let first = epochs.first().ok_or("no data directory is left")?;
+    Ok(first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1))
 }
 
 /// Whether the start has found something missing or rotten.

@@ -43,9 +43,11 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
 /// Writes a note, durably.
 ///
 /// # Errors
-/// The disk's.
+/// The disk's; or all directories have failed, and none is named.
 pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageError> {
-    assert!(!dirs.is_empty(), "a note lies somewhere");
+    if dirs.is_empty() {
+        return Err(StorageError::Unusable("no data directory is left".to_owned()));
+    }
     for dir in dirs {
         let path = dir.join(note);
         let written = fs::replace(&path, format!("{text}\n").as_bytes()).await;
