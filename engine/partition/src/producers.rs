@@ -7,6 +7,7 @@
 use model::limits::PRODUCERS_PER_PARTITION_MAX;
 use model::{ErrorCode, Marker, Offset, Producer, ProducerId, RecordBatch};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// Batches remembered per producer: clients have at most five requests in flight.
 const BATCHES_KEPT: usize = 5;
@@ -142,6 +143,8 @@ pub struct Producers {
     ending: BTreeMap<Offset, Offset>,
     /// By marker, ascending.
     aborted: Vec<Aborted>,
+    /// See `unsure`.
+    unsure: Option<Range<Offset>>,
     /// Who asks its coordinator just now, and since when.
     proofs: BTreeMap<ProducerId, (Proof, i64)>,
     next_proof: u64,
@@ -399,11 +402,58 @@ impl Producers {
         self.changes += 1;
     }
 
+    /// These batches could not be read, and markers may be among them: as `on_unread`, and nobody knows which of their
+    /// records are aborted, nor of the transactions that were open before them.
+    pub fn on_damaged(&mut self, unread: Range<Offset>) {
+        assert!(unread.start < unread.end, "some batch is damaged");
+        let known = self.unsure.iter().map(|known| known.start);
+        let start = self.open.keys().copied().take(1).chain(known).fold(unread.start, Offset::min);
+        self.unsure = Some(start..unread.end);
+        self.on_unread();
+    }
+
+    /// Where records may be aborted although `aborted` does not tell.
+    #[must_use]
+    pub fn unsure(&self) -> Option<Range<Offset>> {
+        self.unsure.clone()
+    }
+
+    /// Up to where a reader of committed records may go from an offset, at most `stable`.
+    ///
+    /// # Errors
+    /// `KafkaStorageError`: nobody knows whether the record there is aborted.
+    pub fn sure_end(&self, from: Offset, stable: Offset) -> Result<Offset, ErrorCode> {
+        match &self.unsure {
+            Some(unsure) if unsure.contains(&from) => Err(ErrorCode::KafkaStorageError),
+            Some(unsure) if from < unsure.start => Ok(stable.min(unsure.start)),
+            _ => Ok(stable),
+        }
+    }
+
+    /// `again` has seen all batches from where it was unsure up to `end`, which are committed. It is sure from now on
+    /// if every transaction that began there has ended by then.
+    pub fn on_read_again(&mut self, again: &Self, end: Offset) {
+        assert!(again.unsure.is_none(), "who has read again has passed over nothing");
+        let Some(unsure) = self.unsure.clone() else { return };
+        if again.open.keys().copied().take(1).fold(end, Offset::min) < unsure.end {
+            return;
+        }
+        for aborted in again.aborted.iter().filter(|aborted| aborted.first < unsure.end) {
+            match self.aborted.binary_search_by_key(&aborted.last, |known| known.last) {
+                Ok(at) => self.aborted[at].first = self.aborted[at].first.min(aborted.first),
+                Err(at) => self.aborted.insert(at, *aborted),
+            }
+        }
+        self.unsure = None;
+        self.changes += 1;
+    }
+
     /// Records below were deleted.
     pub fn on_log_start(&mut self, log_start: Offset) {
         let gone = self.aborted.partition_point(|aborted| aborted.last < log_start);
         self.changes += u64::from(gone > 0);
         self.aborted.drain(..gone);
+        self.unsure.take_if(|unsure| unsure.end <= log_start);
     }
 
     /// Forgets producers that have not written since `before_ms` and have no transaction open.
@@ -496,6 +546,9 @@ mod snapshot {
                     out.extend_from_slice(&number.to_be_bytes());
                 }
             }
+            for offset in self.unsure.iter().flat_map(|unsure| [unsure.start, unsure.end]) {
+                out.extend_from_slice(&offset.0.to_be_bytes());
+            }
             let crc = crc32c::checksum(&out);
             out.extend_from_slice(&crc.to_be_bytes());
             out
@@ -544,6 +597,10 @@ mod snapshot {
                     first: Offset(take(&mut rest).map(i64::from_be_bytes)?),
                     last: Offset(take(&mut rest).map(i64::from_be_bytes)?),
                 });
+            }
+            if !rest.is_empty() {
+                let mut offset = || take(&mut rest).map(i64::from_be_bytes).map(Offset);
+                producers.unsure = Some(offset()?..offset()?);
             }
             rest.is_empty().then_some((producers, end))
         }
@@ -796,6 +853,36 @@ mod tests {
             producers.begin_proof(ProducerId(id), NOW);
         }
         assert!(producers.proofs.len() <= PROOFS_MAX);
+    }
+
+    #[test]
+    fn what_may_be_aborted_around_damage_is_not_shown_until_it_is_read_again() {
+        let (mut live, mut again) = (Rig::default(), Rig::default());
+        live.plain(0, 0).unwrap();
+        live.begin(1, 0, 0).unwrap();
+        live.end = Offset(31);
+        live.producers.on_damaged(Offset(20)..live.end);
+        let ends = [0, 9, 10, 30, 31].map(|from| live.producers.sure_end(Offset(from), Offset(50)));
+        assert_eq!(
+            ends.map(|end| end.ok().map(|end| end.0)),
+            [Some(10), Some(10), None, None, Some(50)]
+        );
+        let (kept, _) = Producers::decode(&live.producers.encode(live.end)).unwrap();
+        assert_eq!(kept.unsure(), Some(Offset(10)..Offset(31)));
+
+        again.end = Offset(10);
+        again.begin(1, 0, 0).unwrap();
+        again.mark(1, 0, false).unwrap();
+        live.producers.on_read_again(&again.producers, again.end);
+        assert!(live.producers.unsure().is_some(), "not all of it is read");
+        again.begin(2, 0, 0).unwrap();
+        live.producers.on_read_again(&again.producers, again.end);
+        assert!(live.producers.unsure().is_some(), "a transaction from there has not ended");
+        again.mark(2, 0, false).unwrap();
+        live.producers.on_read_again(&again.producers, again.end);
+        assert_eq!(live.producers.unsure(), None);
+        let firsts = live.producers.aborted(Offset(0), again.end).map(|aborted| aborted.first.0);
+        assert_eq!(firsts.collect::<Vec<_>>(), [10, 21]);
     }
 
     #[test]

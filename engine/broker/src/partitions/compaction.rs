@@ -5,6 +5,7 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use metadata::image::TopicImage;
 use metadata::in_force::CompactionRules;
+use model::Offset;
 use runtime::{clock, timer};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -55,7 +56,7 @@ async fn dirtiest(
         {
             continue;
         }
-        let dirt = hosted.log.dirt(hosted.last_stable_offset(), now_ms, rules.lag_ms_min).await;
+        let dirt = hosted.log.dirt(decided_end(&hosted), now_ms, rules.lag_ms_min).await;
         match dirt {
             Ok(dirt) => {
                 let urgency = urgency(&rules, dirt, now_ms);
@@ -69,6 +70,12 @@ async fn dirtiest(
         }
     }
     found.map(|(_, hosted, topic, rules)| (hosted, topic, rules))
+}
+
+/// Below it every record is known to be committed, or aborted: only the first kind may take the place of another.
+fn decided_end(hosted: &HostedPartition) -> Offset {
+    let (start, stable) = (hosted.log.log_start(), hosted.last_stable_offset());
+    hosted.producers.borrow().sure_end(start, stable).unwrap_or(start)
 }
 
 /// A replica that comes back and finds a tombstone or a marker gone keeps the key, or the transaction open. They wait for it,
@@ -109,7 +116,7 @@ async fn compact(
         if idle { Duration::ZERO } else { RESTS }
     };
     let plan = CompactionPlan {
-        below: hosted.last_stable_offset(),
+        below: decided_end(hosted),
         now_ms: clock::unix_ms(),
         min_lag_ms: rules.lag_ms_min,
         delete_retention_ms: rules.delete_retention_ms,
@@ -120,7 +127,7 @@ async fn compact(
         stops: &stops,
         rest: &rest,
     };
-    let forget = async |markers: &[model::Offset]| {
+    let forget = async |markers: &[Offset]| {
         hosted.producers.borrow_mut().forget_aborted(markers);
         hosted.save_producers_now().await
     };

@@ -17,6 +17,8 @@ const FILE: &str = "producers";
 const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;
 /// What is not worth a snapshot when the broker stops, if no producer wrote any of it.
 const UNWORTHY_BYTES: u64 = 4 * 1024 * 1024;
+/// Behind what was damaged, markers are looked for in steps of so many offsets.
+const READ_AGAIN_RECORDS: i64 = 100_000;
 
 /// A snapshot: not to be written before all it speaks of is durable.
 pub(crate) struct Snapshot {
@@ -42,7 +44,7 @@ pub(crate) struct ProducerState {
 
 impl ProducerState {
     /// What the snapshot and the log say, after a start. Batches that cannot be read cost what is known of
-    /// producers up to them, and nothing else.
+    /// producers up to them, and readers of committed records are refused there (`Producers::unsure`).
     pub(crate) async fn recover(log: &Log) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
         let stored = match log.load_beside(FILE).await {
@@ -56,7 +58,7 @@ impl ProducerState {
         // A repair may have cut the log: then the snapshot knows too much.
         let (mut producers, from) =
             snapshot.filter(|(_, to)| *to <= end).unwrap_or_else(|| (Producers::default(), start));
-        let saved_changes = producers.changes();
+        let (saved_changes, was_unsure) = (producers.changes(), producers.unsure().is_some());
         if from < start {
             producers.on_log_start_unread(start);
         }
@@ -80,22 +82,48 @@ impl ProducerState {
             let behind = log.behind_damage(next).await;
             warning!(
                 "partition {}: {error}; what producers wrote up to offset {behind} is forgotten: what they send again \
-                 is not known",
+                 is not known, and read_committed gets records from there on only",
                 log.id()
             );
-            producers.on_unread();
+            producers.on_damaged(next..behind);
             (next, in_doubt) = (behind, log.is_rotten());
         }
         producers.on_written(end);
         producers.on_high_watermark(end);
         producers.on_log_start(start);
-        Self {
+        let state = Self {
             producers: RefCell::new(producers),
             in_doubt: Cell::new(in_doubt),
             unsaved_bytes: Cell::new(read),
             saved_to: Cell::new(from),
             saved_changes: Cell::new(saved_changes),
             ..Self::default()
+        };
+        if was_unsure {
+            // It may have been repaired since.
+            state.read_again(log, end).await;
+            state.in_doubt.set(state.borrow().unsure().is_some() && log.is_rotten());
+        }
+        state
+    }
+
+    /// Learns what was aborted where batches could not be read, if they can be by now. All below `committed` stays.
+    pub(crate) async fn read_again(&self, log: &Log, committed: Offset) {
+        let Some(unsure) = self.borrow().unsure() else { return };
+        let (mut again, mut next) = (Producers::default(), unsure.start.max(log.log_start()));
+        while next < committed && self.borrow().unsure().is_some() {
+            // No further than it takes, but for a little.
+            let end = committed.min(unsure.end.max(next).plus(READ_AGAIN_RECORDS));
+            let walked = walk(log, next, end, |batch| {
+                again.on_batch(batch, batch.base_offset(), 0);
+                again.on_written(batch.base_offset());
+                next = batch.last_offset().plus(1);
+                Ok(())
+            });
+            if walked.await.is_err() {
+                return;
+            }
+            self.borrow_mut().on_read_again(&again, next);
         }
     }
 

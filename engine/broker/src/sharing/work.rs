@@ -297,6 +297,8 @@ impl<'a> Work<'a> {
                 }
                 return Ok((Vec::new(), Vec::new()));
             };
+            let sure_end = || hosted.producers.borrow().sure_end(from, below);
+            let below = if rules.read_committed { sure_end()? } else { below };
             let mut pieces = Vec::new();
             if log.read_cached(from, take.bytes_max, below, &mut pieces) == Read::Miss
                 && let Err(error) = log.read_disk(from, take.bytes_max, below, &mut pieces).await

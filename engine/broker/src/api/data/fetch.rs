@@ -405,6 +405,10 @@ fn begin(
         && !reading.again
         && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
     let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
+    let sure_end = match fetch.isolation_level {
+        READ_COMMITTED => hosted.producers.borrow().sure_end(from, stable),
+        _ => Ok(leader.high_watermark()),
+    };
     let checked = match diverging {
         // It does not know what was aborted.
         None if fetch.isolation_level == READ_COMMITTED && hosted.is_in_doubt() => {
@@ -420,6 +424,7 @@ fn begin(
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
+    let checked = checked.and(sure_end.map(drop));
     let is_sent_on = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
     let result = FetchResult {
         error: checked.err().unwrap_or(ErrorCode::None),
@@ -442,8 +447,7 @@ fn begin(
         Some(_) if held_back::is_held_back(shard, hosted, from) => from,
         // All that is never taken back.
         Some(_) => leader.written(),
-        _ if fetch.isolation_level == READ_COMMITTED => stable,
-        _ => leader.high_watermark(),
+        None => sure_end.unwrap_or(from),
     };
     (result, below)
 }
