@@ -2,6 +2,7 @@
 
 use crate::controller_node::PORT;
 use crate::leaders::address_of;
+use crate::shape::TopicSettings;
 use client::{Cluster, Connection, Settings};
 use model::{ErrorCode, TopicId};
 use runtime::timer;
@@ -27,8 +28,8 @@ pub(crate) enum Wanted {
     Move(String, i32, Vec<i32>),
     /// A controller has no vote, or has one again.
     Vote(i32, bool),
-    /// There is such a topic: name, partitions, copies, `min.insync.replicas`.
-    Topic(String, i32, i16, i32),
+    /// There is such a topic: name, partitions, copies, settings.
+    Topic(String, i32, i16, TopicSettings),
 }
 
 /// An answer says that it was done now or before.
@@ -148,16 +149,16 @@ impl Administrator {
             ReassignableTopic { name: name.to_owned(), partitions }
         };
         match wanted {
-            Wanted::Topic(name, partitions, copies, in_sync_min) => {
-                let min = CreatableTopicConfig {
-                    name: "min.insync.replicas".to_owned(),
-                    value: Some(in_sync_min.to_string()),
+            Wanted::Topic(name, partitions, copies, settings) => {
+                let config = |(name, value): &(&str, String)| CreatableTopicConfig {
+                    name: (*name).to_owned(),
+                    value: Some(value.clone()),
                 };
                 let topic = CreatableTopic {
                     name: name.clone(),
                     num_partitions: Some(*partitions),
                     replication_factor: Some(*copies),
-                    configs: vec![min],
+                    configs: settings.iter().map(config).collect(),
                     ..Default::default()
                 };
                 let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };

@@ -185,7 +185,6 @@ impl Controller {
         self.write(vec![MetadataRecord::RemoveTopicRecord(record)]);
     }
 
-    #[cfg(test)]
     pub(crate) fn set(&mut self, topic: &str, name: &str, value: &str) {
         self.write(vec![setting(topic, name, value)]);
     }

@@ -18,9 +18,8 @@ use wire::ApiKey;
 use wire::fetch::{self, EpochEnd, FINAL_EPOCH, FetchLimits, FetchPartition, Replica};
 use wire::header::read_response_header;
 use wire::messages::{
-    BrokerHeartbeatRequest, BrokerRegistrationRequest, DeleteRecordsPartition,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic,
 };
 
 const TOPIC: &str = "followed";
@@ -86,7 +85,7 @@ impl Follower {
     async fn write_and_delete(self: Rc<Self>) {
         let (shared, mut leaders) = (&self.shared, Leaders::new(&self.shared));
         while shared.is_troubled() {
-            shared.rest(10).await;
+            shared.keep_pace(10).await;
             let Some(offset) = leaders.produce(TOPIC, 0, -1, &one_record(0)).await else {
                 continue;
             };
@@ -94,11 +93,8 @@ impl Follower {
                 assert!(offset < self.end(), "{offset} is acknowledged, and one in sync lacks it");
                 self.vouched.set(offset + 1);
             }
-            if let Some(peer) = leaders.of(TOPIC, 0).await.filter(|_| shared.one_in(10)) {
-                let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-                let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
-                let request = DeleteRecordsRequest { topics, timeout_ms: 0 };
-                peer.ask::<_, DeleteRecordsResponse>(&request, 2).await;
+            if shared.one_in(10) {
+                leaders.delete_records(TOPIC, offset).await;
             }
         }
         shared.senders.set(shared.senders.get() - 1);

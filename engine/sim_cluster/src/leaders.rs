@@ -1,13 +1,14 @@
 //! Brokers as clients of a replicated cluster know them: who leads what, who coordinates whom, and what each was asked.
 
-use crate::peer::{Got, Peer};
+use crate::peer::{Got, Peer, batch_of};
 use crate::shared::{Shared, name_of};
-use model::{BatchBuilder, Compression, ErrorCode, LeaderEpoch, Producer, ProducerId};
+use model::{ErrorCode, LeaderEpoch, Producer, ProducerId};
 use sim::history::Send;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use wire::messages::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
     EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
     InitProducerIdRequest, InitProducerIdResponse, ListOffsetsPartition, ListOffsetsRequest,
     ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -95,13 +96,27 @@ impl Leaders {
         }
     }
 
+    /// Asks the leader of a topic's only partition to delete what is below an offset, and does not wait for followers.
+    pub(crate) async fn delete_records(&mut self, topic: &str, offset: i64) {
+        let Some(peer) = self.of(topic, 0).await else { return };
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+        let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 0 };
+        peer.ask::<_, DeleteRecordsResponse>(&request, 2).await;
+    }
+
     /// Where a partition ends, once its leader is sure of that: one that has just begun may not be.
     pub(crate) async fn end_of(&mut self, topic: &str, partition: i32) -> i64 {
-        let asked = ListOffsetsPartition {
-            partition_index: partition,
-            timestamp: -1,
-            ..Default::default()
-        };
+        self.listed(topic, partition, -1).await
+    }
+
+    pub(crate) async fn start_of(&mut self, topic: &str, partition: i32) -> i64 {
+        self.listed(topic, partition, -2).await
+    }
+
+    async fn listed(&mut self, topic: &str, partition: i32, timestamp: i64) -> i64 {
+        let asked =
+            ListOffsetsPartition { partition_index: partition, timestamp, ..Default::default() };
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: vec![asked] }];
         let request = ListOffsetsRequest { topics, ..Default::default() };
         loop {
@@ -120,6 +135,13 @@ impl Leaders {
 
     pub(crate) async fn fetch(&mut self, topic: &str, partition: i32, from: i64) -> Option<Got> {
         self.fetch_as(topic, partition, from, false).await
+    }
+
+    /// What is committed in a topic's only partition, from its leader. That may have deleted it since it was listed.
+    pub(crate) async fn fetch_while_there(&mut self, topic: &str, from: i64) -> Option<Got> {
+        let (peer, from) = (self.of(topic, 0).await?, [(0, from)]);
+        let got = peer.fetch_led(topic, None, &from, true, 1 << 16, 20).await?.pop()?;
+        (got.error == ErrorCode::None).then_some(got)
     }
 
     pub(crate) async fn fetch_as(
@@ -168,15 +190,6 @@ impl Leaders {
 /// What a coordinator is asked for.
 pub(crate) const GROUP_KEY: i8 = 0;
 pub(crate) const TRANSACTION_KEY: i8 = 1;
-
-/// A batch of one record.
-pub(crate) fn in_transaction(producer: Producer, sequence: i32, value: u64) -> Vec<u8> {
-    let mut builder = BatchBuilder::default();
-    builder.begin(0);
-    builder.set_producer(producer, sequence, true);
-    builder.push(0, None, Some(&value.to_be_bytes()), &[]);
-    builder.finish(Compression::None).to_vec()
-}
 
 /// What an error means for a transactional producer: it goes on, tries again, or begins anew.
 fn goes_on(error: ErrorCode) -> Option<bool> {
@@ -233,26 +246,35 @@ impl Leaders {
         (topic, partition): (&'static str, i32),
         process: u64,
     ) -> (Send, bool) {
-        const VERSION: i16 = 12;
         let value = self.shared.next_value();
-        let batch = in_transaction(producer, sequence, value);
-        let name = name_of(topic, partition);
-        let mut send =
-            Send { partition: name, value, offset: None, acknowledged: false, input: None };
+        let batch = batch_of(&self.shared.bytes_of(value), Some((producer, sequence, true)));
+        let offset = self.send_batch_in(id, (topic, partition), &batch, process).await;
+        let (partition, acknowledged) = (name_of(topic, partition), offset.is_some());
+        (Send { partition, value, offset, acknowledged, input: None }, acknowledged)
+    }
+
+    /// The same for any batch: its offset, unless the producer is fenced.
+    pub(crate) async fn send_batch_in(
+        &mut self,
+        id: &str,
+        (topic, partition): (&'static str, i32),
+        batch: &[u8],
+        process: u64,
+    ) -> Option<i64> {
+        const VERSION: i16 = 12;
         self.shared.count(|outcome| outcome.sent += 1);
         loop {
-            self.shared.does(process, format!("sends {value} to {topic}-{partition} in {id}"));
+            self.shared.does(process, format!("sends to {topic}-{partition} in {id}"));
             let answer = match self.of(topic, partition).await {
-                Some(peer) => peer.produce(VERSION, Some(id), -1, (topic, partition), &batch).await,
+                Some(peer) => peer.produce(VERSION, Some(id), -1, (topic, partition), batch).await,
                 None => None,
             };
             match answer.and_then(|(error, base)| Some((goes_on(error)?, base))) {
                 Some((true, base)) => {
-                    (send.offset, send.acknowledged) = (Some(base), true);
                     self.shared.count(|outcome| outcome.acknowledged += 1);
-                    return (send, true);
+                    return Some(base);
                 }
-                Some((false, _)) => return (send, false),
+                Some((false, _)) => return None,
                 None => self.forget(topic, partition),
             }
             self.shared.rest(15).await;

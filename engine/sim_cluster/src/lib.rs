@@ -25,13 +25,16 @@ mod producers;
 mod readers;
 mod replicated;
 mod sessions;
+mod shape;
 mod shared;
 mod sharers;
+mod short_logs;
 mod topics;
 mod visitors;
 mod wake_ups;
 mod world;
 
 pub use replicated::{run_quorum, run_replicated};
+pub use shape::USUAL_SEEDS;
 pub use shared::Outcome;
 pub use world::run;

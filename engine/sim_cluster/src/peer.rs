@@ -2,7 +2,7 @@
 
 use crate::shared::{ADDRESS, Shared};
 use client::{Stream, receive_frame, within};
-use model::{BatchBuilder, Compression, ErrorCode, LeaderEpoch, RecordBatch, TopicRef};
+use model::{BatchBuilder, Compression, ErrorCode, LeaderEpoch, Producer, RecordBatch, TopicRef};
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::Socket;
@@ -45,6 +45,8 @@ pub(crate) struct Got {
     pub(crate) error: ErrorCode,
     /// Offsets and values, from the position on.
     pub(crate) records: Vec<(i64, u64)>,
+    /// Those with a key, tombstones too: offset, first byte of the key, value.
+    pub(crate) keyed: Vec<(i64, u8, Option<u64>)>,
     /// Where to go on.
     pub(crate) next: i64,
     pub(crate) high_watermark: i64,
@@ -319,9 +321,17 @@ impl Peer {
 
 /// A batch of one record, sent without a producer id.
 pub(crate) fn one_record(value: u64) -> Vec<u8> {
+    batch_of(&value.to_be_bytes(), None)
+}
+
+/// A batch of one record: of a producer with that sequence, in a transaction or not; or of none.
+pub(crate) fn batch_of(value: &[u8], of: Option<(Producer, i32, bool)>) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     builder.begin(0);
-    builder.push(0, None, Some(&value.to_be_bytes()), &[]);
+    if let Some((producer, sequence, is_transactional)) = of {
+        builder.set_producer(producer, sequence, is_transactional);
+    }
+    builder.push(0, None, Some(value), &[]);
     builder.finish(Compression::None).to_vec()
 }
 
@@ -331,6 +341,7 @@ pub(crate) fn got_of(part: &fetch::Fetched<'_>, position: i64, committed: bool) 
         partition: part.partition,
         error: part.error,
         records: Vec::new(),
+        keyed: Vec::new(),
         next: position,
         high_watermark: part.high_watermark,
         last_stable: part.last_stable_offset,
@@ -363,9 +374,12 @@ pub(crate) fn got_of(part: &fetch::Fetched<'_>, position: i64, committed: bool) 
         for record in batch.records(&mut scratch).expect("as it was sent") {
             let record = record.expect("as it was sent");
             let offset = batch.base_offset().0 + i64::from(record.offset_delta);
-            let value = record.value.and_then(|value| value.first_chunk());
+            let number = |value: &[u8]| *value.first_chunk().expect("8 bytes at least");
+            let value = record.value.map(number).map(u64::from_be_bytes);
             if offset >= position {
-                got.records.push((offset, u64::from_be_bytes(*value.expect("8 bytes at least"))));
+                assert!(value.is_some() || record.key.is_some(), "a tombstone has a key");
+                got.records.extend(value.map(|value| (offset, value)));
+                got.keyed.extend(record.key.map(|key| (offset, key[0], value)));
             }
         }
     }

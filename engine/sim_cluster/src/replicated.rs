@@ -13,9 +13,11 @@ use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
 use crate::leaders::{Leaders, address_of};
+use crate::shape::{Shape, TopicSettings};
 use crate::shared::{Outcome, Phase, Shared, name_of};
+use crate::short_logs::ShortLog;
 use crate::visitors::{
-    Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
+    Commits, Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
     write_in_order, write_in_transactions,
 };
 use crate::{kafka_follower, movers, operators};
@@ -79,6 +81,8 @@ struct Run {
     wear: Wear,
     /// In the place of the usual ones, for brokers that start from now on.
     settings: Vec<(&'static str, String)>,
+    short_logs: Vec<Rc<ShortLog>>,
+    commits: Rc<Commits>,
 }
 
 /// What befalls the machines of a run beside `Run::trouble`.
@@ -142,6 +146,14 @@ fn run_under(seed: u64, own: bool) -> Outcome {
     outcome
 }
 
+impl Drop for Run {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{:?}", self.shared.shape);
+        }
+    }
+}
+
 impl Run {
     fn new(seed: u64, own: bool) -> Self {
         let mut random = Random::new(seed ^ 0x7265_706c_6963_6173);
@@ -177,13 +189,15 @@ impl Run {
         };
         let members = (1..=brokers).map(member).collect();
         let client = world.add_machine(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), Disk::default());
-        let shared = Shared::new(random.next_u64());
+        let shared = Shared::shaped(random.next_u64(), Shape::of(seed));
         shared.brokers.set(brokers);
         Self {
+            settings: shared.shape.settings.clone(),
+            short_logs: Vec::new(),
+            commits: Rc::default(),
             shared,
             brokers,
             wear,
-            settings: Vec::new(),
             world,
             random,
             controllers,
@@ -201,20 +215,37 @@ impl Run {
             self.start(broker);
         }
         self.wait("all brokers", Self::is_complete);
-        for (name, partitions, copies, in_sync_min) in TOPICS {
-            match &self.controllers {
-                Controllers::Model(node) => {
-                    let mut controller = node.controller.borrow_mut();
-                    assert!(controller.create(name, partitions, copies, in_sync_min));
-                }
-                Controllers::Own(own) => {
-                    let copies = copies as i16;
-                    let topic = Wanted::Topic(name.to_owned(), partitions, copies, in_sync_min);
-                    own.wanted.borrow_mut().push(topic);
-                }
-            }
+        for topic in TOPICS {
+            self.make(topic, TopicSettings::new());
+        }
+        let shape = self.shared.shape.clone();
+        for (kind, settings) in shape.short_logs {
+            let log = ShortLog::new(kind);
+            self.make((log.topic(), 1, 3, 2), settings);
+            self.short_logs.push(log);
+        }
+        if let Some(settings) = shape.internal {
+            self.make(("__consumer_offsets", OFFSETS_PARTITIONS, 3, 1), settings.clone());
+            self.make(("__transaction_state", 2, 3, 2), settings);
         }
         self.until_done();
+    }
+
+    /// Has a topic made that is described as in `TOPICS`.
+    fn make(&self, topic: (&str, i32, usize, i32), mut settings: TopicSettings) {
+        let (name, partitions, copies, in_sync_min) = topic;
+        match &self.controllers {
+            Controllers::Model(node) => {
+                let mut controller = node.controller.borrow_mut();
+                assert!(controller.create(name, partitions, copies, in_sync_min));
+                settings.iter().for_each(|(setting, value)| controller.set(name, setting, value));
+            }
+            Controllers::Own(own) => {
+                settings.push(("min.insync.replicas", in_sync_min.to_string()));
+                let topic = Wanted::Topic(name.to_owned(), partitions, copies as i16, settings);
+                own.wanted.borrow_mut().push(topic);
+            }
+        }
     }
 
     fn start(&mut self, broker: i32) {
@@ -367,7 +398,8 @@ impl Run {
 
     fn start_clients(&mut self, with_operators: bool) {
         let shared = Rc::clone(&self.shared);
-        shared.senders.set(7);
+        let (short_logs, commits) = (self.short_logs.clone(), Rc::clone(&self.commits));
+        shared.senders.set(7 + short_logs.len() + usize::from(shared.shape.has_hasty_writer));
         shared.others.set(3);
         let (controllers, has_moves) = (self.controllers.clone(), self.has_moves);
         self.world.start(self.client, move || async move {
@@ -383,10 +415,16 @@ impl Run {
             spawn(write_in_order(Rc::clone(&shared), 4));
             spawn(write_in_transactions(Rc::clone(&shared), 8));
             spawn(write_in_transactions(Rc::clone(&shared), 9));
-            spawn(commit_and_look(Rc::clone(&shared), 10, controllers));
+            spawn(commit_and_look(Rc::clone(&shared), 10, controllers, commits));
             spawn(read(Rc::clone(&shared), 5, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 6, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 7, TOPICS[1].0, TOPICS[1].1));
+            if shared.shape.has_hasty_writer {
+                spawn(write(Rc::clone(&shared), 11, 1));
+            }
+            for log in short_logs {
+                spawn(log.write(Rc::clone(&shared)));
+            }
             while shared.senders.get() + shared.others.get() > 0 {
                 timer::sleep(Duration::from_millis(20)).await;
             }
@@ -441,24 +479,30 @@ impl Run {
                 self.shared.count(|outcome| outcome.cut_links += 1);
             }
             15..18 => self.elect_others(),
-            _ => {
-                let to = [broker, broker % self.brokers + 1];
-                let partition = self.random.below(2) as i32;
-                match &self.controllers {
-                    Controllers::Model(node) => {
-                        let mut controller = node.controller.borrow_mut();
-                        controller.begin_move(TOPICS[1].0, partition, &to.map(BrokerId));
-                    }
-                    Controllers::Own(own) if self.random.one_in(3) && self.all_vote() => {
-                        let there_and_back = [false, true].map(|vote| Wanted::Vote(broker, vote));
-                        own.wanted.borrow_mut().extend(there_and_back);
-                        self.shared.count(|outcome| outcome.votes_taken += 1);
-                    }
-                    Controllers::Own(own) => {
-                        let wanted = Wanted::Move(TOPICS[1].0.to_owned(), partition, to.to_vec());
-                        own.wanted.borrow_mut().push(wanted);
-                    }
-                }
+            _ => self.move_something(broker),
+        }
+    }
+
+    /// A partition goes to this broker and the next, or this one has no vote for a while.
+    fn move_something(&mut self, broker: i32) {
+        let to = [broker, broker % self.brokers + 1];
+        let (topic, partition) = match self.random.below(2 + self.short_logs.len() as u64) {
+            partition @ 0..2 => (TOPICS[1].0, partition as i32),
+            more => (self.short_logs[more as usize - 2].topic(), 0),
+        };
+        match &self.controllers {
+            Controllers::Model(node) => {
+                let mut controller = node.controller.borrow_mut();
+                controller.begin_move(topic, partition, &to.map(BrokerId));
+            }
+            Controllers::Own(own) if self.random.one_in(3) && self.all_vote() => {
+                let there_and_back = [false, true].map(|vote| Wanted::Vote(broker, vote));
+                own.wanted.borrow_mut().extend(there_and_back);
+                self.shared.count(|outcome| outcome.votes_taken += 1);
+            }
+            Controllers::Own(own) => {
+                let wanted = Wanted::Move(topic.to_owned(), partition, to.to_vec());
+                own.wanted.borrow_mut().push(wanted);
             }
         }
     }
@@ -663,7 +707,7 @@ impl Run {
         self.wait("what is to be read", |run| run.shared.others.get() == 0);
         let mut all = Records::new();
         for _ in 0..self.brokers {
-            let read = self.read_all();
+            let read = self.check_all();
             for (partition, records) in &read {
                 // One that its producer has given up may still be worked off, and come behind the others.
                 let before = all.get(partition).map_or(&[][..], Vec::as_slice);
@@ -721,7 +765,7 @@ impl Run {
             self.start(broker);
         }
         self.wait("all after a power cut", |run| run.is_complete() && run.is_whole());
-        let read = self.read_all();
+        let read = self.check_all();
         for (partition, records) in committed {
             let found = &read[partition];
             assert!(
@@ -734,6 +778,22 @@ impl Run {
     /// All records of all partitions of these topics, from whoever leads now.
     fn read_all(&mut self) -> Records {
         self.read(&TOPICS, Records::new())
+    }
+
+    /// The same; and whoever leads now has what is to be left of the short logs and of the group.
+    fn check_all(&mut self) -> Records {
+        let all = self.read_all();
+        let (shared, commits) = (Rc::clone(&self.shared), Rc::clone(&self.commits));
+        let (logs, client) = (self.short_logs.clone(), self.client);
+        self.world.start(client, move || async move {
+            let mut leaders = Leaders::new(&shared);
+            commits.check(&shared, &mut leaders).await;
+            for log in logs {
+                log.check(&shared, &mut leaders).await;
+            }
+        });
+        self.wait("the group and the short logs", |run| !run.world.is_running(client));
+        all
     }
 
     /// The records of these topics: as many as are `known`, or all that there are if none is.

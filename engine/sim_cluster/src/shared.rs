@@ -1,5 +1,6 @@
 //! What the clients of a run share: its chances, what they saw, and how far it is.
 
+use crate::shape::Shape;
 use model::ErrorCode;
 use runtime::random::Random;
 use runtime::{clock, timer};
@@ -61,6 +62,9 @@ pub struct Outcome {
     pub moved: u64,
     /// Times that a follower began anew where its leader does.
     pub out_of_range: u64,
+    /// Records that the last reads missed, as they may: replaced by newer ones, or deleted.
+    pub compacted: u64,
+    pub expired: u64,
     /// Time that passed in the world.
     pub simulated_ms: u64,
     pub topics_made: u64,
@@ -100,6 +104,8 @@ impl Outcome {
         self.copied += other.copied;
         self.out_of_range += other.out_of_range;
         self.moved += other.moved;
+        self.compacted += other.compacted;
+        self.expired += other.expired;
         self.simulated_ms += other.simulated_ms;
         self.topics_made += other.topics_made;
         self.topics_deleted += other.topics_deleted;
@@ -122,6 +128,7 @@ pub(crate) enum Phase {
 
 /// See the file's first line.
 pub(crate) struct Shared {
+    pub(crate) shape: Shape,
     pub(crate) random: RefCell<Random>,
     pub(crate) history: RefCell<History>,
     pub(crate) outcome: RefCell<Outcome>,
@@ -139,7 +146,12 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(seed: u64) -> Rc<Self> {
+        Self::shaped(seed, Shape::default())
+    }
+
+    pub(crate) fn shaped(seed: u64, shape: Shape) -> Rc<Self> {
         Rc::new(Self {
+            shape,
             random: RefCell::new(Random::new(seed)),
             history: RefCell::default(),
             outcome: RefCell::default(),
@@ -167,6 +179,14 @@ impl Shared {
         self.values.get()
     }
 
+    /// What is sent for a value: its number, and as much behind it as the run's shape has.
+    pub(crate) fn bytes_of(&self, value: u64) -> Vec<u8> {
+        let padding = Random::new(value).below(self.shape.padding_bytes_max + 1);
+        let mut bytes = value.to_be_bytes().to_vec();
+        bytes.resize(bytes.len() + padding as usize, value as u8);
+        bytes
+    }
+
     pub(crate) fn is_troubled(&self) -> bool {
         self.phase.get() == Phase::Troubled
     }
@@ -183,6 +203,11 @@ impl Shared {
 
     pub(crate) fn does(&self, process: u64, what: impl Into<String>) {
         self.doing.borrow_mut().insert(process, what.into());
+    }
+
+    /// Between one record and the next: up to so many milliseconds, at the usual pace.
+    pub(crate) async fn keep_pace(&self, ms: u64) {
+        self.rest(ms * self.shape.pace).await;
     }
 
     /// Up to so many milliseconds.

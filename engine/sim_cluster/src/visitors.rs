@@ -3,11 +3,12 @@
 use crate::administrator::Administrator;
 use crate::controller_node::Node;
 use crate::leaders::{GROUP_KEY, Leaders, address_of};
-use crate::peer::one_record;
+use crate::peer::batch_of;
 use crate::readers::seen;
 use crate::shared::{Phase, Shared, name_of, tick};
-use model::{BatchBuilder, BrokerId, Compression, ErrorCode, Producer, ProducerId};
+use model::{BrokerId, ErrorCode, Producer, ProducerId};
 use sim::history::{Operation, Outcome as Ended, Record, Send, Step};
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
@@ -48,9 +49,11 @@ pub(crate) async fn write(shared: Rc<Shared>, process: u64, acks: i16) {
         let (topic, partition) = any_partition(&shared);
         let value = shared.next_value();
         shared.does(process, format!("writes {value} to {topic}-{partition}"));
-        let base = leaders.produce(topic, partition, acks, &one_record(value)).await;
+        let batch = batch_of(&shared.bytes_of(value), None);
+        // What only a leader has may be lost with it.
+        let base = leaders.produce(topic, partition, acks, &batch).await.filter(|_| acks == -1);
         keep_send(&shared, process, name_of(topic, partition), value, base);
-        shared.rest(8).await;
+        shared.keep_pace(8).await;
     }
     shared.senders.set(shared.senders.get() - 1);
 }
@@ -73,12 +76,8 @@ pub(crate) async fn write_in_order(shared: Rc<Shared>, process: u64) {
         let (topic, partition) = any_partition(&shared);
         let value = shared.next_value();
         let sequence = sequences.entry((topic, partition)).or_default();
-        let mut builder = BatchBuilder::default();
-        builder.begin(0);
-        builder.set_producer(producer, *sequence, false);
+        let batch = batch_of(&shared.bytes_of(value), Some((producer, *sequence, false)));
         *sequence += 1;
-        builder.push(0, None, Some(&value.to_be_bytes()), &[]);
-        let batch = builder.finish(Compression::None).to_vec();
         let base = loop {
             shared.does(process, format!("has {value} written to {topic}-{partition}"));
             match leaders.produce(topic, partition, -1, &batch).await {
@@ -87,7 +86,7 @@ pub(crate) async fn write_in_order(shared: Rc<Shared>, process: u64) {
             }
         };
         keep_send(&shared, process, name_of(topic, partition), value, Some(base));
-        shared.rest(8).await;
+        shared.keep_pace(8).await;
     }
     shared.senders.set(shared.senders.get() - 1);
 }
@@ -141,16 +140,55 @@ pub(crate) async fn write_in_transactions(shared: Rc<Shared>, process: u64) {
             });
             step.end = Some(tick());
             shared.keep(step);
-            shared.rest(10).await;
+            shared.keep_pace(10).await;
         }
     }
     shared.senders.set(shared.senders.get() - 1);
 }
 
+const GROUP: &str = "looks";
+const PLACE: (&str, i32) = (TOPICS[0].0, 0);
+
+/// What a group knows of its commits.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// The last one that was answered.
+    committed: Cell<i64>,
+    /// What was sent on a connection that broke may come late, as it may to Apache Kafka.
+    late: RefCell<BTreeSet<i64>>,
+}
+
+impl Commits {
+    /// Once nobody commits any more, whoever has the group tells that.
+    pub(crate) async fn check(&self, shared: &Shared, leaders: &mut Leaders) {
+        let committed = self.committed.get();
+        if committed == 0 {
+            return;
+        }
+        loop {
+            if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
+                && let Some((ErrorCode::None, found)) =
+                    peer.committed(GROUP, PLACE.0, PLACE.1).await
+            {
+                let may_be = found == committed || self.late.borrow().contains(&found);
+                return assert!(
+                    may_be,
+                    "{committed} was committed last, and is {found} in the end"
+                );
+            }
+            shared.rest(20).await;
+        }
+    }
+}
+
 /// Commits how far a group is, further each time: what was committed never goes back, whoever has the group. Who had it
 /// before, and has not heard that it went, may tell less, as Apache Kafka's brokers do.
-pub(crate) async fn commit_and_look(shared: Rc<Shared>, process: u64, controllers: Controllers) {
-    const GROUP: &str = "looks";
+pub(crate) async fn commit_and_look(
+    shared: Rc<Shared>,
+    process: u64,
+    controllers: Controllers,
+    commits: Rc<Commits>,
+) {
     // As Java hashes a string.
     let hash = GROUP.bytes().fold(0i32, |hash, b| hash.wrapping_mul(31).wrapping_add(b.into()));
     let partition = hash.checked_abs().unwrap_or(0) % OFFSETS_PARTITIONS;
@@ -161,36 +199,34 @@ pub(crate) async fn commit_and_look(shared: Rc<Shared>, process: u64, controller
         // An operator knows later who it is.
         Controllers::Own(_) => None,
     };
-    let (mut leaders, mut committed) = (Leaders::new(&shared), 0);
-    // What was sent on a connection that broke may come late, as it may to Apache Kafka.
-    let mut late = BTreeSet::new();
-    let place = (TOPICS[0].0, 0);
+    let (mut leaders, Commits { committed, late }) = (Leaders::new(&shared), &*commits);
     for next in 1.. {
         if !shared.is_troubled() {
             break;
         }
         shared.does(process, format!("commits {next}"));
         if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
-            && peer.commit((GROUP, "", -1), place, next, 8).await.is_some()
+            && peer.commit((GROUP, "", -1), PLACE, next, 8).await.is_some()
         {
-            committed = next;
+            committed.set(next);
             shared.count(|outcome| outcome.commits += 1);
         } else {
-            late.insert(next);
+            late.borrow_mut().insert(next);
         }
         let before = coordinator();
         if let Some(peer) = leaders.coordinator_of(GROUP_KEY, GROUP).await
             && let address = peer.address()
-            && let Some((ErrorCode::None, found)) = peer.committed(GROUP, place.0, place.1).await
+            && let Some((ErrorCode::None, found)) = peer.committed(GROUP, PLACE.0, PLACE.1).await
         {
             let has_it = |id: BrokerId| address.ip() == address_of(id.0);
             let is_current = before == coordinator() && before.is_some_and(has_it);
+            let (committed, late) = (committed.get(), late.borrow());
             assert!(
                 found <= next && (committed <= found || late.contains(&found) || !is_current),
                 "{committed} was committed, and is {found}"
             );
         }
-        shared.rest(12).await;
+        shared.keep_pace(12).await;
     }
     shared.senders.set(shared.senders.get() - 1);
 }
@@ -223,7 +259,7 @@ pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, 
         if drains && is_at_end {
             break;
         }
-        shared.rest(10).await;
+        shared.keep_pace(10).await;
     }
     shared.others.set(shared.others.get() - 1);
 }

@@ -1,7 +1,7 @@
 //! A short budget of clusters in a simulated world; `cargo xtask sim --rig replicated` runs a longer one.
 
 use sim::seeds::run_seeds;
-use sim_cluster::{Outcome, run_replicated};
+use sim_cluster::{Outcome, USUAL_SEEDS, run_replicated};
 
 #[test]
 fn replicated_guarantees_hold() {
@@ -15,4 +15,14 @@ fn replicated_guarantees_hold() {
         assert!(total.committed > 200 && total.aborted > 100 && total.commits > 500, "{total:?}");
         assert!(total.refused_for_now > 500 && total.lost_answers > 1_000, "{total:?}");
     }
+}
+
+#[test]
+fn logs_roll_and_forget_in_other_shapes() {
+    let mut total = Outcome::default();
+    for seed in USUAL_SEEDS..USUAL_SEEDS + 12 {
+        println!("seed {seed}");
+        total.add(&run_replicated(seed));
+    }
+    assert!(total.compacted > 20 && total.expired > 20, "{total:?}");
 }

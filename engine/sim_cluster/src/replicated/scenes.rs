@@ -1,8 +1,8 @@
 //! What seeds meet too seldom, played step by step on whole brokers.
 
 use super::*;
-use crate::leaders::{GROUP_KEY, TRANSACTION_KEY, in_transaction};
-use crate::peer::{Peer, one_record};
+use crate::leaders::{GROUP_KEY, TRANSACTION_KEY};
+use crate::peer::{Peer, batch_of, one_record};
 use model::{ErrorCode, LeaderEpoch, Producer, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;
@@ -101,6 +101,56 @@ fn a_batch_that_has_rotted_is_read_from_every_leader() {
     }
 }
 
+#[test]
+fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() {
+    // One in sync is enough, so nobody else may lead.
+    const TOPIC: &str = TOPICS[1].0;
+    let mut run = calm();
+    run.visit(async |mut leaders| {
+        let producer = producer_of(&mut leaders, "t").await;
+        assert!(leaders.send_in("t", producer, 0, (TOPIC, 0), 0).await.1);
+        leaders.produce(TOPIC, 0, -1, &one_record(u64::MAX)).await.unwrap();
+        leaders.end("t", producer, false, 0).await.unwrap();
+    });
+    run.until_whole_for(Duration::from_millis(600));
+    let before = run.read_all();
+    assert_eq!(before[&name_of(TOPIC, 0)], [(1, u64::MAX)]);
+    run.world.kill(run.members[1].machine);
+    run.world.run_for(Duration::from_secs(1));
+    // The second time it has noted its producers, and what it does not know of them.
+    for is_first in [true, false] {
+        let Member { machine, disk, stop, .. } = &run.members[0];
+        let (machine, disk) = (*machine, disk.clone());
+        stop.set(true);
+        run.wait("a stop", |run| !run.world.is_running(machine));
+        let id = *run.model().cluster.topics.iter().find(|(_, one)| one.name == TOPIC).unwrap().0;
+        let dir = Path::new("/data/partitions").join(format!("{id}-0"));
+        if is_first {
+            disk.lose(&dir.join("producers"));
+            disk.flip_bit(
+                &dir.join(format!("{:020}.log", 0)),
+                2 * one_record(0).len() as u64 - 3,
+                0,
+            );
+        }
+        run.start(1);
+        run.world.run_for(Duration::from_secs(12));
+        let mut peer = run.peer_of(1);
+        let got = run.visit(async move |_| {
+            loop {
+                let got = peer.fetch(TOPIC, &[(0, 0)], true, 1).await.unwrap();
+                if got[0].error != ErrorCode::NotLeaderOrFollower {
+                    break got;
+                }
+                timer::sleep(Duration::from_millis(200)).await;
+            }
+        });
+        assert_eq!((got[0].error, &got[0].records[..]), (ErrorCode::KafkaStorageError, &[][..]));
+    }
+    run.start(2);
+    assert_eq!(run.read_all(), before);
+}
+
 async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
     loop {
         if let Some(producer) = leaders.init(id).await {
@@ -122,7 +172,7 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
     let mut peer = run.peer_of(asked);
     run.world.pause(away, Duration::from_millis(100));
     let to_all = async move |_| {
-        let batch = in_transaction(producer, 0, 1);
+        let batch = batch_of(&1u64.to_be_bytes(), Some((producer, 0, true)));
         let (topic, parts) = (TopicRef::Name(WIDE), (0..3).map(|index| (index, &batch[..])));
         let body = |out: &mut Vec<u8>| {
             produce::put_transactional_request(out, VERSION, "t", 1000, topic, parts);
@@ -184,7 +234,9 @@ fn a_sync_that_is_due_on_a_failed_disk_does_not_hold_up_its_shard() {
     let (ended, ends) = std::sync::mpsc::channel();
     // A shard that never yields stops the world's clock, too.
     runtime::thread::spawn("world", None, move || {
-        let mut run = calmed(Run { wear: Wear::Refusals, ..Run::new(0, false) });
+        let mut run = Run::new(0, false);
+        run.wear = Wear::Refusals;
+        let mut run = calmed(run);
         run.model().set(WIDE, "flush.ms", "5");
         run.world.run_for(Duration::from_millis(50));
         run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(0)).await.unwrap());

@@ -1,0 +1,155 @@
+//! Replicated logs that forget. Each replica does that for itself, and whoever leads in the end has all that is not to be
+//! forgotten, and nothing that was aborted.
+
+use crate::leaders::Leaders;
+use crate::shape::Kind;
+use crate::shared::Shared;
+use model::{BatchBuilder, Compression, Producer};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+const KEYS: u64 = 6;
+
+/// A record's key, and its value unless it is a tombstone.
+type Entry = (u8, Option<u64>);
+
+/// A topic of one partition, and what its producer knows.
+pub(crate) struct ShortLog {
+    kind: Kind,
+    /// By offset, and whether it is committed for sure. Nothing of transactions that were aborted.
+    written: RefCell<BTreeMap<i64, (Entry, bool)>>,
+    /// Records below this were asked to be deleted.
+    trimmed_to: Cell<i64>,
+}
+
+fn batch_of(producer: Producer, sequence: i32, (key, value): Entry) -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    builder.begin(0);
+    builder.set_producer(producer, sequence, true);
+    let value = value.map(|value| [value.to_be_bytes(); 16]);
+    builder.push(0, Some(&[key]), value.as_ref().map(|value| value.as_flattened()), &[]);
+    builder.finish(Compression::None).to_vec()
+}
+
+impl ShortLog {
+    pub(crate) fn new(kind: Kind) -> Rc<Self> {
+        Rc::new(Self { kind, written: RefCell::default(), trimmed_to: Cell::new(0) })
+    }
+
+    pub(crate) fn topic(&self) -> &'static str {
+        match self.kind {
+            Kind::Table => "table",
+            Kind::Window => "window",
+            Kind::Trimmed => "trimmed",
+        }
+    }
+
+    /// Writes in transactions while things go wrong. It is one of the `senders`.
+    pub(crate) async fn write(self: Rc<Self>, shared: Rc<Shared>) {
+        let (mut leaders, mut producer) = (Leaders::new(&shared), None);
+        while shared.is_troubled() || producer.is_none() {
+            producer = match producer {
+                Some(producer) => self.transact(&shared, &mut leaders, producer).await,
+                None => leaders.init(self.topic()).await,
+            };
+            shared.rest(60).await;
+        }
+        shared.senders.set(shared.senders.get() - 1);
+    }
+
+    /// One transaction. `None`: the producer is fenced.
+    async fn transact(
+        &self,
+        shared: &Shared,
+        leaders: &mut Leaders,
+        producer: Producer,
+    ) -> Option<Producer> {
+        let (topic, process) = (self.topic(), 20 + self.kind as u64);
+        let mut sent = Vec::new();
+        for sequence in 0..=shared.below(3) as i32 {
+            let value = (!shared.one_in(4)).then(|| shared.next_value());
+            let entry = (shared.below(KEYS) as u8, value);
+            let batch = batch_of(producer, sequence, entry);
+            sent.push((leaders.send_batch_in(topic, (topic, 0), &batch, process).await?, entry));
+        }
+        if self.kind == Kind::Trimmed && shared.one_in(3) {
+            let offset = shared.below(sent[sent.len() - 1].0 as u64 + 2) as i64;
+            self.trimmed_to.set(self.trimmed_to.get().max(offset));
+            leaders.delete_records(topic, offset).await;
+        }
+        let commits = !shared.one_in(4);
+        let next = leaders.end(topic, producer, commits, process).await;
+        if commits {
+            let sent = sent.into_iter().map(|(offset, entry)| (offset, (entry, next.is_some())));
+            self.written.borrow_mut().extend(sent);
+        }
+        next
+    }
+
+    /// Reads all from whoever leads, once nobody writes any more.
+    pub(crate) async fn check(&self, shared: &Shared, leaders: &mut Leaders) {
+        let topic = self.topic();
+        let (start, found) = loop {
+            if let Some(read) = self.read(shared, leaders).await {
+                break read;
+            }
+            shared.rest(20).await;
+        };
+        let written = self.written.borrow();
+        for (offset, entry) in &found {
+            let there = written.get(offset).map(|(entry, _)| entry);
+            assert_eq!(there, Some(entry), "{topic}: what is at {offset} was not committed there");
+        }
+        let committed = written.iter().filter(|(_, (_, is_sure))| *is_sure);
+        let mut gone = 0;
+        for (offset, ((key, value), _)) in committed.filter(|(at, _)| !found.contains_key(at)) {
+            gone += 1;
+            let is_replaced = written.range(offset + 1..).any(|(_, ((its, _), _))| its == key);
+            let is_left = found.range(..offset).any(|(_, (its, _))| its == key);
+            let may_go = match self.kind {
+                Kind::Window => *offset < start,
+                Kind::Trimmed => *offset < start.min(self.trimmed_to.get()),
+                Kind::Table => value.is_none() && !is_left || is_replaced,
+            };
+            assert!(may_go, "{topic}: {offset} is gone, of {written:?}, and there are {found:?}");
+        }
+        if self.kind == Kind::Table {
+            (0..KEYS as u8).for_each(|key| check_key(key, &written, &found));
+        }
+        shared.count(|outcome| match self.kind {
+            Kind::Table => outcome.compacted += gone,
+            Kind::Window | Kind::Trimmed => outcome.expired += gone,
+        });
+    }
+
+    /// Where the log starts, and what is committed in it. `None`: try again.
+    async fn read(
+        &self,
+        shared: &Shared,
+        leaders: &mut Leaders,
+    ) -> Option<(i64, BTreeMap<i64, Entry>)> {
+        let topic = self.topic();
+        let (start, end) = (leaders.start_of(topic, 0).await, leaders.end_of(topic, 0).await);
+        let (mut found, mut position) = (BTreeMap::new(), start);
+        while position < end {
+            shared.does(0, format!("reads all of {topic} from {position} to {end}"));
+            let got = leaders.fetch_while_there(topic, position).await?;
+            found.extend(got.keyed.iter().map(|(offset, key, value)| (*offset, (*key, *value))));
+            position = got.next;
+        }
+        Some((start, found))
+    }
+}
+
+/// A key has the value that it was given last for sure, or one that it may have been given since.
+fn check_key(key: u8, written: &BTreeMap<i64, (Entry, bool)>, found: &BTreeMap<i64, Entry>) {
+    let has = found.values().rev().find(|(its, _)| *its == key).and_then(|(_, value)| *value);
+    for ((_, value), is_sure) in written.values().rev().filter(|((its, _), _)| *its == key) {
+        if *value == has {
+            return;
+        }
+        assert!(!is_sure, "key {key} is {has:?} after {written:?}, and there are {found:?}");
+    }
+    assert_eq!(has, None, "key {key} was never given that");
+}
