@@ -171,23 +171,47 @@ fn a_log_is_not_cut_back_to_where_it_does_not_begin() {
     });
 }
 
+/// Compacts all that it can, with these rests.
+fn plan_for<'p>(log: &Log, rest: &'p dyn Fn() -> Duration) -> CompactionPlan<'p> {
+    CompactionPlan {
+        below: log.log_end(),
+        now_ms: 0,
+        min_lag_ms: 0,
+        delete_retention_ms: 0,
+        grace_ms: 0,
+        map_bytes: 1 << 20,
+        last_batches: BTreeMap::new(),
+        aborted: Vec::new(),
+        stops: &|| false,
+        rest,
+    }
+}
+
+#[test]
+fn a_gap_is_no_damage_and_an_offset_behind_its_segment_is() {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        let log = filled(&home(), 40).await;
+        let plan = plan_for(&log, &|| Duration::ZERO);
+        log.compact(&plan, async |_: &[Offset]| Ok(())).await.unwrap();
+        let mut out = Vec::new();
+        assert_eq!(log.read_disk(Offset(3), 1, Offset(6), &mut out).await.unwrap(), 0);
+        assert!(!log.is_rotten());
+        let is_compacted =
+            |path: &Path| path.file_name().unwrap().to_string_lossy().ends_with("-1.log");
+        let (path, _) = disk.files().into_iter().find(|(path, _)| is_compacted(path)).unwrap();
+        disk.flip_bit(&path, 3, 0);
+        log.read_disk(Offset(3), 1, log.log_end(), &mut out).await.unwrap_err();
+        assert!(log.is_rotten() && out.is_empty());
+    });
+}
+
 #[test]
 fn what_is_compacted_goes_as_a_whole_and_compaction_gives_way() {
     on_twin(&Disk::default(), async {
         let log = filled(&home(), 40).await;
         let is_cutting = Rc::new(Cell::new(false));
-        let plan = |rest| CompactionPlan {
-            below: log.log_end(),
-            now_ms: 0,
-            min_lag_ms: 0,
-            delete_retention_ms: 0,
-            grace_ms: 0,
-            map_bytes: 1 << 20,
-            last_batches: BTreeMap::new(),
-            aborted: Vec::new(),
-            stops: &|| false,
-            rest,
-        };
+        let plan = |rest| plan_for(&log, rest);
         let no_rest = || Duration::ZERO;
         let done = log.compact(&plan(&no_rest), async |_: &[Offset]| Ok(())).await.unwrap();
         assert!(!done.stopped && done.bytes_after < done.bytes_before);

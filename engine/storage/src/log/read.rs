@@ -19,11 +19,13 @@ use std::rc::Rc;
 struct SearchFrom {
     start: u32,
     /// Its base offset.
-    begins_at: Offset,
+    due: Offset,
     /// Compaction left out offsets.
     has_gaps: bool,
     /// How far the segment is written.
     end: u32,
+    /// Where the next segment begins: behind a gap nothing else bounds a batch's offset.
+    ends_at: Offset,
 }
 
 /// What one read of a segment brought.
@@ -33,6 +35,13 @@ struct ReadOnce {
     has_records: bool,
     /// What follows.
     next: Offset,
+}
+
+impl ReadOnce {
+    /// Compaction has left nothing of what is asked for, up to this offset.
+    fn all_compacted(next: Offset) -> Self {
+        Self { bytes: 0, has_records: false, next }
+    }
 }
 
 /// Segments are removed only while nobody reads them from disk.
@@ -75,6 +84,8 @@ impl Log {
         out: &mut Vec<SharedBytes>,
     ) -> Result<usize, StorageError> {
         let _reading = Reading::begin(self).await;
+        // It may have been cut since whoever asks has looked.
+        let below = below.min(self.state.borrow().safe().offset);
         let (mut offset, mut total) = (offset, 0);
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
@@ -104,34 +115,36 @@ impl Log {
             let bytes = out[before..].iter().map(|piece| piece.len()).sum();
             return Ok(ReadOnce { bytes, has_records: true, next: below });
         }
-        let SearchFrom { start, begins_at, has_gaps, end } = self.search_from(index, offset);
+        let SearchFrom { start, due, has_gaps, end, ends_at } = self.search_from(index, offset);
+        let damaged = |at: usize| self.damaged(index, u64::from(start) + at as u64);
         let mut window = self.window_from(index, start, bytes_max);
         loop {
             let bytes = self.read_window(index, start, window.min((end - start) as usize)).await?;
             let (mut at, mut first, mut stop) = (0, None, 0);
-            let (mut has_records, mut next, mut due) = (false, offset, begins_at);
+            let (mut has_records, mut next, mut due) = (false, offset, due);
             while let Some(total) = RecordBatch::total_bytes(&bytes[at..]) {
                 let Ok((batch, _)) = RecordBatch::split_first(&bytes[at..]) else {
                     if total > bytes.len() - at && total <= (end - start) as usize - at {
                         break;
                     }
-                    return Err(self.damaged(index, u64::from(start) + at as u64));
+                    return Err(damaged(at));
                 };
-                let follows = self.belongs_at(batch, due, has_gaps);
-                if !follows && first.is_none() {
-                    return Err(self.damaged(index, u64::from(start) + at as u64));
-                }
-                if !follows || batch.base_offset() >= below {
-                    break;
+                let base = batch.base_offset();
+                let follows = self.belongs_at(batch, due, has_gaps) && base < ends_at;
+                if !follows || base >= below {
+                    match first {
+                        Some(_) => break,
+                        None if follows => return Ok(ReadOnce::all_compacted(below)),
+                        None => return Err(damaged(at)),
+                    }
                 }
                 due = batch.last_offset().plus(1);
                 if batch.last_offset() >= offset {
-                    if !batch.crc_matches() {
+                    match batch.crc_matches() {
+                        true => {}
                         // What is whole in front of it is served; the next read comes here again.
-                        if first.is_some() {
-                            break;
-                        }
-                        return Err(self.damaged(index, u64::from(start) + at as u64));
+                        false if first.is_some() => break,
+                        false => return Err(damaged(at)),
                     }
                     let (first_at, first_total) = *first.get_or_insert((at, total));
                     // What is cut off below is not counted.
@@ -145,12 +158,11 @@ impl Log {
             }
             let Some((first_at, first_total)) = first else {
                 if bytes.len() >= (end - start) as usize {
-                    return Err(self.damaged(index, u64::from(start) + at as u64));
+                    return Err(damaged(at));
                 }
                 // The batch is larger than the window, or the window ended before it.
-                window = (window * 2).max(
-                    at + RecordBatch::total_bytes(&bytes[at..]).unwrap_or(0) + BATCH_HEADER_BYTES,
-                );
+                let total = RecordBatch::total_bytes(&bytes[at..]).unwrap_or(0);
+                window = (window * 2).max(at + total + BATCH_HEADER_BYTES);
                 continue;
             };
             let len = (stop - first_at).min(bytes_max.max(first_total));
@@ -180,9 +192,10 @@ impl Log {
         let (start, begins_at) = entry.map_or((0, 0), |e| (e.position, e.relative_offset));
         SearchFrom {
             start,
-            begins_at: segment.base.plus(i64::from(begins_at)),
+            due: segment.base.plus(i64::from(begins_at)),
             has_gaps: segment.compacted.is_some(),
             end: state.written_end(index),
+            ends_at: state.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base),
         }
     }
 
