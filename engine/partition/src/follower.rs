@@ -234,8 +234,8 @@ impl Follower {
         let common = end_of(epoch).min(end).max(at.start);
         if common < at.end {
             self.give_up(at, common)
-        } else if end < at.start {
-            // The leader ends before this copy begins: an unclean election.
+        } else if end < at.start || at.start == at.end && at.latest_epoch > Some(epoch) {
+            // After an unclean election the leader ends before this copy begins, or never had the epoch that is all it has left.
             Mend::BeginAnew
         } else {
             Mend::Rest
