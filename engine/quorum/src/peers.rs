@@ -346,7 +346,9 @@ async fn take(
         if node.leader() != (leader.id, epoch) {
             return Err("another node leads".to_owned());
         }
-        check_committed(node, told.snapshot_id.end_offset)?;
+        // After a start no leader has told yet what is committed.
+        let noted = node.identity.borrow().synced_to.max(node.log.borrow().begin().offset);
+        check_committed(node, told.snapshot_id.end_offset, noted)?;
         node.vote(|voter, at| voter.on_fetched(from, epoch, -1, at));
         node.log.borrow_mut().replace_before(snapshot);
         node.log_changed();
@@ -367,9 +369,9 @@ async fn take(
     Ok(())
 }
 
-/// This controller ends rather than give up what it knows to be committed from an offset on.
-fn check_committed(node: &Node, common: i64) -> Result<(), String> {
-    let committed = node.high_watermark();
+/// This controller ends rather than give up what it knows to be committed from an offset on: at least all below `noted` is.
+fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), String> {
+    let committed = node.high_watermark().max(noted);
     if common < committed {
         let why = format!(
             "the controllers lost metadata from offset {common} on, which was committed up to {committed}"
@@ -387,7 +389,7 @@ fn cut(node: &Node, theirs: LogEnd) -> Result<(), String> {
         let own = log.parts_from(theirs).unwrap_or(theirs);
         own.offset.min(theirs.offset)
     };
-    check_committed(node, common)?;
+    check_committed(node, common, 0)?;
     let end = {
         let mut log = node.log.borrow_mut();
         log.truncate(common);

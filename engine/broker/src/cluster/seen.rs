@@ -95,7 +95,7 @@ impl Seen {
             match ErrorCode::from_code(found.error_code) {
                 ErrorCode::None => {
                     let is_earlier =
-                        snapshot.end_offset < self.offset || snapshot.epoch < self.epoch;
+                        snapshot.end_offset <= self.offset || snapshot.epoch < self.epoch;
                     return Ok(
                         found.diverging_epoch.epoch >= 0 || snapshot.end_offset >= 0 && is_earlier
                     );
