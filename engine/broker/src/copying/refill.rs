@@ -33,11 +33,7 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
         let mut ids: BTreeSet<_> = shard.homes().iter().flat_map(|home| home.rotten()).collect();
         // One that was cut while it was mended is in doubt still.
         ids.extend(known.keys());
-        let is_hurt = |hosted: Rc<HostedPartition>| {
-            hosted.log.is_rotten()
-                || hosted.is_in_doubt()
-                || hosted.producers.borrow().unsure().is_some()
-        };
+        let is_hurt = |hosted: Rc<HostedPartition>| hosted.log.is_rotten() || hosted.is_in_doubt();
         ids.retain(|id| shard.replica(*id).is_some_and(is_hurt) && !shard.stopping.get());
         known.retain(|id, _| ids.contains(id));
         for id in ids {
@@ -70,10 +66,7 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
     match mended {
         // Nothing is cut: its producers are read again.
         Ok(()) if hosted.is_in_doubt() => drop(shard.cut(hosted, hosted.log.log_end()).await),
-        Ok(()) => {
-            let committed = hosted.leader.borrow().high_watermark();
-            hosted.producers.read_again(&hosted.log, committed).await;
-        }
+        Ok(()) => hosted.make_sure().await,
         Err(_) if !is_late && !others.is_empty() => {}
         Err(why) if !hosted.is_in_doubt() => error!(
             "partition {id} stays damaged: {why}; if other replicas are in sync, stop this broker and remove the \

@@ -757,6 +757,14 @@ impl HostedPartition {
         self.log.delete_below(start).await
     }
 
+    /// Reads again what its producers' state is unsure of, unless that is known to be rotten still.
+    pub(crate) async fn make_sure(&self) {
+        if !self.log.is_rotten() {
+            let committed = self.leader.borrow().high_watermark();
+            self.producers.read_again(&self.log, committed, || !self.is_closing()).await;
+        }
+    }
+
     /// Deletes what retention does not keep.
     pub(crate) async fn retain(&self, retention: Retention) {
         let below = self.last_stable_offset();

@@ -10,11 +10,22 @@ pub(crate) async fn walk(
     log: &Log,
     from: Offset,
     end: Offset,
+    visit: impl FnMut(RecordBatch<'_>) -> Result<(), StorageError>,
+) -> Result<u64, StorageError> {
+    walk_while(log, from, end, || true, visit).await
+}
+
+/// The same, as long as `goes_on`, which is asked before each read.
+pub(crate) async fn walk_while(
+    log: &Log,
+    from: Offset,
+    end: Offset,
+    goes_on: impl Fn() -> bool,
     mut visit: impl FnMut(RecordBatch<'_>) -> Result<(), StorageError>,
 ) -> Result<u64, StorageError> {
     let (mut pieces, mut bytes) = (Vec::new(), Vec::new());
     let (mut offset, mut total) = (from, 0);
-    while offset < end {
+    while offset < end && goes_on() {
         pieces.clear();
         if log.read_cached(offset, READ_BYTES, end, &mut pieces) == Read::Miss {
             log.read_disk(offset, READ_BYTES, end, &mut pieces).await?;

@@ -3,7 +3,7 @@
 //! A snapshot is written only once all it speaks of is durable: it never knows more than the log.
 
 use crate::observe::logging::warning;
-use crate::partitions::log_walk::walk;
+use crate::partitions::log_walk::{walk, walk_while};
 use model::{Offset, RecordBatch};
 use partition::Producers;
 use runtime::clock;
@@ -17,8 +17,6 @@ const FILE: &str = "producers";
 const SNAPSHOT_EVERY_BYTES: u64 = 64 * 1024 * 1024;
 /// What is not worth a snapshot when the broker stops, if no producer wrote any of it.
 const UNWORTHY_BYTES: u64 = 4 * 1024 * 1024;
-/// Behind what was damaged, markers are looked for in steps of so many offsets.
-const READ_AGAIN_RECORDS: i64 = 100_000;
 
 /// A snapshot: not to be written before all it speaks of is durable.
 pub(crate) struct Snapshot {
@@ -101,30 +99,34 @@ impl ProducerState {
         };
         if was_unsure {
             // It may have been repaired since.
-            state.read_again(log, end).await;
+            state.read_again(log, end, || true).await;
             state.in_doubt.set(state.borrow().unsure().is_some() && log.is_rotten());
         }
         state
     }
 
-    /// Learns what was aborted where batches could not be read, if they can be by now. All below `committed` stays.
-    pub(crate) async fn read_again(&self, log: &Log, committed: Offset) {
+    /// Learns what was aborted where batches could not be read, if they can be by now. All below `committed` stays as
+    /// long as the log `is_served`.
+    pub(crate) async fn read_again(
+        &self,
+        log: &Log,
+        committed: Offset,
+        is_served: impl Fn() -> bool,
+    ) {
         let Some(unsure) = self.borrow().unsure() else { return };
-        let (mut again, mut next) = (Producers::default(), unsure.start.max(log.log_start()));
-        while next < committed && self.borrow().unsure().is_some() {
-            // No further than it takes, but for a little.
-            let end = committed.min(unsure.end.max(next).plus(READ_AGAIN_RECORDS));
-            let walked = walk(log, next, end, |batch| {
-                again.on_batch(batch, batch.base_offset(), 0);
-                again.on_written(batch.base_offset());
-                next = batch.last_offset().plus(1);
-                Ok(())
-            });
-            if walked.await.is_err() {
-                return;
-            }
+        let mut again = Producers::default();
+        let goes_on = || is_served() && self.borrow().unsure().is_some();
+        let count_in = |batch: RecordBatch<'_>| {
+            let next = batch.last_offset().plus(1);
+            again.on_batch(batch, batch.base_offset(), 0);
+            again.on_written(next);
+            again.on_high_watermark(next);
             self.borrow_mut().on_read_again(&again, next);
-        }
+            Ok(())
+        };
+        // If it fails it stays unsure, and rot is noted in the log.
+        let _ =
+            walk_while(log, unsure.start.max(log.log_start()), committed, goes_on, count_in).await;
     }
 
     pub(crate) fn borrow(&self) -> Ref<'_, Producers> {

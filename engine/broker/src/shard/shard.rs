@@ -719,6 +719,8 @@ impl Shard {
         while !self.node.is_shadow() {
             runtime::timer::sleep(every).await;
             for hosted in self.all_hosted() {
+                // A read may have failed for a moment only, or a marker have come since.
+                hosted.make_sure().await;
                 if hosted.role() == Role::Follows {
                     // It begins where its leader begins.
                     continue;
