@@ -64,6 +64,8 @@ struct Taken {
     hosted: Rc<HostedPartition>,
     end: Offset,
     failures: u64,
+    /// Where the source begins. It tells that once, and only what is committed here can be deleted.
+    start: Offset,
 }
 
 impl Taken {
@@ -72,7 +74,7 @@ impl Taken {
         let (end, failures) = (hosted.log.log_end(), hosted.failures());
         (hosted.log.flushed().durable < end).then(|| {
             hosted.sync_soon(end);
-            Self { id: *id, hosted: Rc::clone(hosted), end, failures }
+            Self { id: *id, hosted: Rc::clone(hosted), end, failures, start: Offset::ZERO }
         })
     }
 }
@@ -553,10 +555,14 @@ impl Copier {
 
     /// Waits for what was taken last: no more than that is ever not durable.
     async fn until_durable(&mut self) {
-        for Taken { id, hosted, end, failures } in std::mem::take(&mut self.taken) {
+        for Taken { id, hosted, end, failures, start } in std::mem::take(&mut self.taken) {
             if hosted.until_durable(end, failures).await.is_err() {
                 // The disk is full or failed: the log tells.
                 self.rest(id);
+            } else if start > hosted.log.log_start() {
+                // Whoever flushes moves the HighWatermark.
+                timer::next_turn().await;
+                begin_at(&hosted, start).await;
             }
         }
     }
@@ -613,12 +619,15 @@ impl Copier {
             self.shard.node.shadow.copied(end.since(before), part.records.len() - rest.len());
         }
         self.view.on_lag(&self.shard, one.id, (part.high_watermark - end.0).max(0));
-        let start = Offset(part.log_start_offset).min(hosted.leader.borrow().high_watermark());
-        if start > hosted.log.log_start() {
-            // What the source does not keep the copy does not, either.
-            let _ = hosted.delete_records(Some(start)).await;
-        }
-        (end > before).then(|| Taken { id: one.id, hosted: Rc::clone(hosted), end, failures })
+        let start = Offset(part.log_start_offset);
+        begin_at(hosted, start).await;
+        (end > before).then(|| Taken {
+            id: one.id,
+            hosted: Rc::clone(hosted),
+            end,
+            failures,
+            start,
+        })
     }
 
     /// Brings the copy's end to an offset where nothing is left before it at the source.
@@ -659,6 +668,14 @@ impl Copier {
             }
         }
         Ok(())
+    }
+}
+
+/// What the source does not keep the copy does not, either.
+async fn begin_at(hosted: &HostedPartition, start: Offset) {
+    let start = start.min(hosted.leader.borrow().high_watermark());
+    if start > hosted.log.log_start() {
+        let _ = hosted.delete_records(Some(start)).await;
     }
 }
 
