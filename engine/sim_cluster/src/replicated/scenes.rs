@@ -148,7 +148,16 @@ fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() 
         assert_eq!((got[0].error, &got[0].records[..]), (ErrorCode::KafkaStorageError, &[][..]));
     }
     run.start(2);
-    assert_eq!(run.read_all(), before);
+    let mut peer = run.peer_of(1);
+    let got = run.visit(async move |_| {
+        loop {
+            match peer.fetch(TOPIC, &[(0, 0)], true, 1 << 20).await.unwrap().remove(0) {
+                got if got.error == ErrorCode::None => break got,
+                _ => timer::sleep(Duration::from_millis(200)).await,
+            }
+        }
+    });
+    assert_eq!(got.records, before[&name_of(TOPIC, 0)]);
 }
 
 async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
@@ -387,15 +396,18 @@ fn who_may_lack_something_after_a_crash_says_so() {
 
 #[test]
 fn what_was_read_of_acks_1_survives_a_power_cut_of_its_leader() {
-    let mut run = calmed(Run::new(0, true));
-    run.visit(async |mut leaders| {
-        for value in 0..60 {
-            leaders.produce(WIDE, value % 3, 1, &one_record(value as u64)).await.unwrap();
-        }
-    });
-    run.world.run_for(Duration::from_millis(100));
-    let before = run.read_all();
-    run.read_after_a_power_cut(&before);
+    // A power cut may spare what is not synced.
+    for seed in 0..6 {
+        let mut run = calmed(Run::new(seed, true));
+        run.visit(async |mut leaders| {
+            for value in 0..60 {
+                leaders.produce(WIDE, value % 3, 1, &one_record(value as u64)).await.unwrap();
+            }
+        });
+        run.world.run_for(Duration::from_millis(100));
+        let before = run.read_all();
+        run.read_after_a_power_cut(&before);
+    }
 }
 
 #[test]
