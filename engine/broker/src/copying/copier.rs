@@ -64,7 +64,7 @@ struct Taken {
     hosted: Rc<HostedPartition>,
     end: Offset,
     failures: u64,
-    /// Where the source begins. It tells that once, and only what is committed here can be deleted.
+    /// Where the source begins. It may not tell that again, and only what is committed here can be deleted.
     start: Offset,
 }
 

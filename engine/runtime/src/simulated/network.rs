@@ -176,7 +176,7 @@ fn error(number: i32) -> std::io::Error {
     std::io::Error::from_raw_os_error(number)
 }
 
-/// In at most two copies: byte by byte it was a tenth of a run.
+/// In at most two copies: to collect a drain goes byte by byte.
 fn take_front(queue: &mut VecDeque<u8>, bytes: usize) -> Vec<u8> {
     let (first, second) = queue.as_slices();
     let of_first = bytes.min(first.len());
