@@ -93,6 +93,8 @@ fn check_epoch(node: &Node, asked: i32) -> Result<(), ErrorCode> {
     match asked {
         asked if asked > epoch => Err(ErrorCode::UnknownLeaderEpoch),
         _ if leader != node.settings.node_id => Err(ErrorCode::NotLeaderOrFollower),
+        // It is about to resign. No fetch waits here any more, and who is answered asks again at once.
+        _ if node.is_stopping() => Err(ErrorCode::NotLeaderOrFollower),
         asked if asked < epoch => Err(ErrorCode::FencedLeaderEpoch),
         _ => Ok(()),
     }
@@ -128,11 +130,11 @@ async fn read(
         (has_more || counts_more || is_over).then_some(())
     };
     timer::before(Some(clock::now() + wait), node.changed.until(is_news)).await;
-    if let Err(error) = check(node, partition) {
+    // What is told of an epoch is to be on the disk.
+    let saved = node.until_saved().await;
+    if let Err(error) = check(node, partition).and(saved) {
         return LogFetchedPartition { error_code: error.code(), ..Default::default() };
     }
-    // What is told of an epoch is to be on the disk.
-    node.until_saved().await;
     let high_watermark = node.high_watermark();
     told.high_watermark.set(high_watermark);
     let bytes_max = usize::try_from(asked.max_bytes).unwrap_or(0).min(BYTES_MAX);

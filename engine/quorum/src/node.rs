@@ -9,7 +9,7 @@ use access::guard::Guard;
 use client::Security;
 use consensus::{Kept, LogEnd, Voter};
 use controller::{Controller, Defaults};
-use model::TopicId;
+use model::{ErrorCode, TopicId};
 use runtime::clock;
 use runtime::notify::Notify;
 use runtime::random;
@@ -408,12 +408,17 @@ impl Node {
     }
 
     /// Waits until the disk has what the voter has promised so far: only then may others hear of it.
-    pub(crate) async fn until_saved(&self) {
+    ///
+    /// # Errors
+    /// This controller ends before that, and its next start will not know of the promise.
+    pub(crate) async fn until_saved(&self) -> Result<(), ErrorCode> {
         let is_saved = || {
             let kept = self.voter.borrow().as_ref().map(Voter::kept);
-            (kept.is_none() || self.saved.get() == kept || self.is_stopping()).then_some(())
+            let is_saved = kept.is_none() || self.saved.get() == kept;
+            let never = || self.is_stopping().then_some(Err(ErrorCode::BrokerNotAvailable));
+            is_saved.then_some(Ok(())).or_else(never)
         };
-        self.changed.until(is_saved).await;
+        self.changed.until(is_saved).await
     }
 
     /// Waits until all before an offset is committed; false: this node leads no more, and it may never be.

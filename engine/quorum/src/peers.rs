@@ -67,7 +67,9 @@ async fn ask(node: Rc<Node>, peer: &VoterAt) {
         let next = timer::before(Some(clock::now() + LOOK_EVERY), node.changed.until(next)).await;
         let Some(Some(next)) = next else { continue };
         // A vote for itself is a promise, too.
-        node.until_saved().await;
+        if node.until_saved().await.is_err() {
+            return;
+        }
         let told = match next {
             Ask::Vote(asked) => ask_for_vote(&node, peer, &mut connection, &asked).await,
             Ask::Follow(epoch) => ask_to_follow(&node, peer, &mut connection, epoch).await,
@@ -282,10 +284,9 @@ async fn until_synced(node: &Node) -> bool {
 
 /// One fetch; its offset says what is here for good. Fails once another node may lead.
 async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Result<(), String> {
-    if !until_synced(node).await {
+    if !until_synced(node).await || node.until_saved().await.is_err() {
         return Err("it ends".to_owned());
     }
-    node.until_saved().await;
     let (leads, epoch) = node.leader();
     if leads != leader.id {
         return Err("another node leads".to_owned());

@@ -450,7 +450,9 @@ async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
     let Some(answer) = node.vote(|voter, now| voter.on_vote(&wanted, now)) else {
         return refused(ErrorCode::LeaderNotAvailable);
     };
-    node.until_saved().await;
+    if let Err(error) = node.until_saved().await {
+        return refused(error);
+    }
     let partition = VotedPartition {
         partition_index: METADATA_PARTITION,
         error_code: 0,
@@ -487,7 +489,9 @@ async fn begin_epoch(node: &Node, asked: &BeginQuorumEpochRequest) -> BeginQuoru
             node.hear_at(told.leader_id, at.host.clone(), at.port);
         }
         node.vote(|voter, now| voter.on_leader(leader, epoch, now));
-        node.until_saved().await;
+        if let Err(error) = node.until_saved().await {
+            return BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() };
+        }
     }
     BeginQuorumEpochResponse { topics: epoch_known(node), ..Default::default() }
 }
