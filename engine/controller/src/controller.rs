@@ -8,7 +8,9 @@ use metadata::features::{
 use metadata::in_force::SettingValues;
 use metadata::topic_settings;
 use std::collections::BTreeMap;
-use wire::metadata_records::{ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord};
+use wire::metadata_records::{
+    AbortTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
+};
 
 /// The levels of features that a new cluster has: the lowest with which everything works, so that brokers of Apache Kafka
 /// from 4.2 on may join.
@@ -79,6 +81,12 @@ impl Controller {
             written: Vec::new(),
             chance: seed | 1,
         };
+        if controller.state.is_in_transaction() {
+            // Who began it will not end it, and nothing that follows would count.
+            let reason = Some("another controller is active".to_owned());
+            let abort = AbortTransactionRecord { reason };
+            controller.write([MetadataRecord::AbortTransactionRecord(abort)]);
+        }
         if controller.state.features.is_empty() {
             controller.begin_cluster();
         }

@@ -60,6 +60,12 @@ impl State {
         self.begun.pass(record)?.into_iter().try_for_each(|record| self.change(record))
     }
 
+    /// Whether the log ends within a transaction of Apache Kafka's: what that has brought is not in here.
+    #[must_use]
+    pub fn is_in_transaction(&self) -> bool {
+        self.begun.is_open()
+    }
+
     fn change(&mut self, record: MetadataRecord) -> Result<(), String> {
         use MetadataRecord as R;
         match record {

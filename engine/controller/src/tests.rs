@@ -251,6 +251,8 @@ fn proposals_count_only_for_the_state_and_the_brokers_they_speak_of() {
     let mut all = Cluster::new(3);
     assert_eq!(all.propose(&[1, 2]), Ok(()));
     assert_eq!(all.propose(&[2, 3]), Err(ErrorCode::InvalidRequest), "the leader is in sync");
+    all.start(4, 1, -1);
+    assert_eq!(all.propose(&[1, 4]), Err(ErrorCode::InvalidRequest), "only replicas are");
     all.silence(&[3]);
     assert_eq!(all.propose(&[1, 2, 3]), Err(ErrorCode::IneligibleReplica));
     let known = all.partition().clone();
@@ -523,4 +525,28 @@ fn a_level_waits_for_every_controller_that_votes() {
     let why = all.0.update_features(&asked, &[1, 7]).error_message.unwrap();
     assert!(why.starts_with("controller 7 does not know"), "{why}");
     assert_eq!(all.0.update_features(&asked, &[1]).error_code, 0);
+}
+
+#[test]
+fn a_transaction_that_another_controller_has_left_open_is_aborted() {
+    use wire::metadata_records::MetadataRecord;
+    let mut all = Cluster::new(3);
+    all.0.write([MetadataRecord::BeginTransactionRecord(Default::default())]);
+    let (state, defaults) = (all.0.state().clone(), all.0.defaults.clone());
+    let mut next = Cluster(Controller::new(state, all.0.end(), defaults, 0, 7));
+    assert!(matches!(next.0.take_written()[..], [MetadataRecord::AbortTransactionRecord(_)]));
+    next.start(4, 1, -1);
+}
+
+#[test]
+fn leadership_goes_back_to_the_first_replica_once_it_is_in_sync() {
+    let mut all = Cluster::new(3);
+    all.silence(&[1]);
+    all.beat(1, |_| {});
+    let pass_five_minutes = |all: &mut Cluster| (0..34).for_each(|_| all.silence(&[]));
+    pass_five_minutes(&mut all);
+    assert_eq!(all.now().0, 2);
+    assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
+    pass_five_minutes(&mut all);
+    assert_eq!(all.now().0, 1);
 }

@@ -7,6 +7,12 @@ use wire::metadata_records::MetadataRecord;
 pub struct Begun(Option<Vec<MetadataRecord>>);
 
 impl Begun {
+    /// Whether a transaction has begun, and not ended.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// The records that count now that the next one of the log came.
     ///
     /// # Errors

@@ -23,7 +23,11 @@ pub(crate) fn make_if_due(node: &Node) -> Result<(), String> {
         let Some(end) = place.filter(|_| log.bytes().len() >= after) else { return Ok(()) };
         let voters = log.voters_at(end.offset).map_or(Vec::new(), |(_, voters)| voters.to_vec());
         let voters = [voters::version(), node.voters_record(&voters)];
-        Snapshot::new(end, bytes_of(&log.state_at(end.offset)?, voters, end.epoch))?
+        let state = log.state_at(end.offset)?;
+        if state.is_in_transaction() {
+            return Ok(());
+        }
+        Snapshot::new(end, bytes_of(&state, voters, end.epoch))?
     };
     node.log.borrow_mut().replace_before(made);
     node.changed.notify();
