@@ -9,8 +9,14 @@ use crate::kept::{self, Identity, Read};
 use crate::log::Log;
 use crate::voters::{self, VoterAt};
 use consensus::{Kept, LogEnd};
+use controller::state::NOBODY;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use wire::metadata_records::{MetadataRecord, ProducerIdsRecord};
+
+/// The others may have given out producer ids of which this log knows nothing. The batches of a second producer with such an id
+/// could pass for repeats, and be acknowledged without being kept.
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
 
 /// A controller that does not run.
 pub struct Survivor {
@@ -117,6 +123,10 @@ impl Survivor {
         }
         let from = self.log.bytes().len();
         self.log.append(&batches::of_control(&said, end))?;
+        let next_producer_id = self.log.state_at(i64::MAX)?.next_producer_id + PRODUCER_IDS_SKIPPED;
+        let ids = ProducerIdsRecord { broker_id: NOBODY, broker_epoch: -1, next_producer_id };
+        let ids = [MetadataRecord::ProducerIdsRecord(ids)];
+        self.log.append(&batches::of_records(&ids, self.log.end()))?;
         let snapshot = self.log.snapshot.clone();
         self.files.write(snapshot.as_deref(), from, &self.log.bytes()[from..]).await?;
         self.identity.voters = alone;
@@ -163,8 +173,9 @@ mod tests {
             let survivor = Survivor::open(dir).await.unwrap();
             assert_eq!(
                 (survivor.end(), survivor.damage(), survivor.others()),
-                ((2, 2), None, Vec::new())
+                ((2, 3), None, Vec::new())
             );
+            assert_eq!(survivor.log.state_at(i64::MAX).unwrap().next_producer_id, 1 << 32);
         };
         machine.block_on(body).unwrap();
     }
