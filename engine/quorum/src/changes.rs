@@ -168,6 +168,16 @@ pub(crate) async fn remove(node: &Node, asked: &RemoveRaftVoterRequest) -> Remov
             return Err((ErrorCode::InvalidRequest, why));
         }
         voters.remove(place);
+        // It counts once it is written: without a majority of those who are left it could never be taken back.
+        let away: Vec<i32> =
+            voters.iter().filter(|one| !node.is_there(one)).map(|one| one.id).collect();
+        if 2 * away.len() >= voters.len() {
+            let why = format!(
+                "without controller {} no majority would be there, for {away:?} do not answer: start them, or remove them first",
+                asked.voter_id
+            );
+            return Err((ErrorCode::InvalidRequest, why));
+        }
         Ok(voters)
     };
     let removed = match check_cluster(node, asked.cluster_id.as_ref()) {
@@ -210,6 +220,14 @@ pub(crate) async fn update(node: &Node, asked: &UpdateRaftVoterRequest) -> Updat
 }
 
 impl Node {
+    /// Whether a voter follows this leader. Just after an election all count as heard, so it must have asked, too.
+    fn is_there(&self, voter: &VoterAt) -> bool {
+        let is_it =
+            |&(id, disk): &(i32, TopicId)| disk != TopicId::ZERO && voter.key().is(&key(id, disk));
+        let has_asked = voter.id == self.settings.node_id || self.seen.borrow().keys().any(is_it);
+        has_asked && self.hears(voter.id)
+    }
+
     /// Whether this leader hears of a voter.
     fn hears(&self, id: i32) -> bool {
         let voter = self.voter.borrow();
