@@ -82,14 +82,22 @@ async fn ask(node: Rc<Node>, peer: &VoterAt) {
     }
 }
 
+/// Where a broker listens, and its epoch, if this controller is active. A listener on the host of the controller of its id is
+/// preferred: what stands before others may answer for it.
+fn broker_of(node: &Node, id: i32) -> Option<(String, i64)> {
+    let host = node.peer(id).map(|peer| peer.host);
+    let found = node.decide(|controller| {
+        let broker = controller.state().brokers.get(&id)?;
+        let beside = broker.end_points.iter().find(|at| Some(&at.host) == host.as_ref());
+        let at = beside.or(broker.end_points.first())?;
+        Some((address_of(&at.host, at.port), broker.broker_epoch))
+    });
+    found?.0
+}
+
 /// Looks whether a broker's process is there, after the connection ended on which it said that it lives.
 pub(crate) async fn look_for(node: &Node, id: i32, epoch: i64) {
-    let address = node.decide(|controller| {
-        let broker = controller.state().brokers.get(&id)?;
-        let at = broker.end_points.first()?;
-        Some(address_of(&at.host, at.port))
-    });
-    let Some((Some(address), _)) = address else { return };
+    let Some((address, _)) = broker_of(node, id) else { return };
     // A process that is killed closes one thing after the other, and where it listens may be the last.
     for wait_ms in LOOKS_AFTER_MS {
         timer::sleep(Duration::from_millis(wait_ms)).await;
@@ -103,12 +111,11 @@ pub(crate) async fn look_for(node: &Node, id: i32, epoch: i64) {
     }
 }
 
-/// Another controller does not answer. If its process has ended, so has the broker's in it.
+/// Another controller does not answer. If its process has ended, the broker of its id may have been in it, or be elsewhere.
 async fn look_for_beside(node: &Node, peer: &VoterAt) {
-    let epoch =
-        node.decide(|controller| Some(controller.state().brokers.get(&peer.id)?.broker_epoch));
-    if let Some((Some(epoch), _)) = epoch
+    if let Some((address, epoch)) = broker_of(node, peer.id)
         && is_refused(&peer.address()).await
+        && is_refused(&address).await
     {
         node.decide(|controller| controller.lose(peer.id, epoch));
     }
