@@ -77,7 +77,7 @@ fn unknown(asked: &DescribeQuorumRequest) -> Option<DescribeQuorumResponse> {
     Some(DescribeQuorumResponse { topics, ..Default::default() })
 }
 
-/// Of a controller that does not lead: who votes, and itself.
+/// Of a controller that does not lead: who votes, and itself. One without a cluster names as observers whom it has found.
 pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     if let Some(unknown) = unknown(asked) {
         return unknown;
@@ -99,7 +99,10 @@ pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuor
     };
     let current_voters = voters.iter().map(voter).collect();
     let observers = seen.iter().filter(|((id, directory_id), _)| !votes(*id, *directory_id));
-    let observers = observers.map(|((id, disk), seen)| replica(*id, *disk, Some(seen))).collect();
+    let observers = match node.cluster_id().is_empty() {
+        true => node.founders.borrow().iter().map(|id| replica(*id, TopicId::ZERO, None)).collect(),
+        false => observers.map(|((id, disk), seen)| replica(*id, *disk, Some(seen))).collect(),
+    };
     let error = if is_leader { ErrorCode::None } else { ErrorCode::NotLeaderOrFollower };
     let partition = DescribedQuorumPartition {
         partition_index: METADATA_PARTITION,

@@ -1,7 +1,7 @@
 //! How a controller finds its cluster, and how a cluster begins: all who are to vote find each other once.
 //!
-//! The node with the lowest id gives the cluster its id, and only once everybody was there. So no two clusters begin where
-//! one was meant. Whoever comes later has the log, and votes once that says so.
+//! The node with the lowest id gives the cluster its id, and only once everybody was there and has found the same others. So no two
+//! clusters begin where one was meant. Whoever comes later has the log, and votes once that says so.
 
 use crate::files::LOG_DIR;
 use crate::kept;
@@ -71,6 +71,8 @@ pub(crate) struct Found {
     /// Its own id, if it is active and knows what is committed.
     pub(crate) active_as: Option<i32>,
     pub(crate) voters: Vec<VoterAt>,
+    /// The ids of those with whom it would begin a cluster, once it has found them all.
+    founders: Vec<i32>,
 }
 
 impl Found {
@@ -110,7 +112,9 @@ async fn describe(own: &node::Settings, server: &str) -> Result<Found, String> {
     });
     let active = quorum.metadata().filter(|told| told.error_code == 0 && told.high_watermark >= 0);
     let active_as = active.map(|told| told.leader_id);
-    Ok(Found { cluster_id: cluster.cluster_id, active_as, voters: voters.collect() })
+    let found = quorum.metadata().map_or(&[][..], |told| &told.observers);
+    let founders = found.iter().map(|one| one.replica_id).collect();
+    Ok(Found { cluster_id: cluster.cluster_id, active_as, voters: voters.collect(), founders })
 }
 
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.
@@ -127,17 +131,21 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
                 None => missing.push(server.as_str()),
             }
         }
-        if let Some((cluster_id, voters)) = decide(node, found)? {
+        if let Some((cluster_id, voters)) = decide(node, &found)? {
             let ids: Vec<String> = voters.iter().map(|one| one.id.to_string()).collect();
             node.info(&format!("the controllers of cluster {cluster_id} are {}", ids.join(", ")));
             return Ok(Some((cluster_id, voters)));
         }
         if now_ms() >= tell_at {
             tell_at = now_ms() + TELL_EVERY_MS;
-            let who = if missing.is_empty() {
-                "the one with the lowest node.id".to_owned()
-            } else {
-                missing.join(", ")
+            let who = match disagrees(node, &found) {
+                _ if !missing.is_empty() => missing.join(", "),
+                Some((id, theirs)) => format!(
+                    "controller {id}, which has found {theirs:?} and not {:?}: all need the same \
+                     controller.quorum.bootstrap.servers",
+                    node.founders.borrow()
+                ),
+                None => "the one with the lowest node.id".to_owned(),
             };
             node.warn(&format!(
                 "a new cluster begins once all of its controllers are there; waiting for {who}"
@@ -148,8 +156,14 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
     Ok(None)
 }
 
+/// Another controller that would not begin the same cluster as this one, and whom it has found.
+fn disagrees<'f>(node: &Node, found: &'f [Found]) -> Option<(i32, &'f [i32])> {
+    let mut all = found.iter().filter_map(|told| Some((told.voters.first()?.id, &*told.founders)));
+    all.find(|(id, theirs)| *id != node.settings.node_id && **theirs != **node.founders.borrow())
+}
+
 /// The cluster and its voters, by what all have told; `None`: not yet.
-fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+fn decide(node: &Node, found: &[Found]) -> Result<Option<(String, Vec<VoterAt>)>, String> {
     let me = node.me();
     let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
     let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
@@ -166,7 +180,7 @@ fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>
             other.cluster_id
         ));
     }
-    let mut voters: Vec<VoterAt> = found.into_iter().flat_map(|told| told.voters).collect();
+    let mut voters: Vec<VoterAt> = found.iter().flat_map(|told| told.voters.clone()).collect();
     voters.sort();
     let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
     if ids.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -184,7 +198,8 @@ fn decide(node: &Node, found: Vec<Found>) -> Result<Option<(String, Vec<VoterAt>
         ));
     }
     let is_first = ids[0] == me.id;
-    is_first.then(|| begin(node, voters)).transpose()
+    node.founders.replace(ids);
+    (is_first && disagrees(node, found).is_none()).then(|| begin(node, voters)).transpose()
 }
 
 /// A new cluster, of these voters.
@@ -208,6 +223,39 @@ fn warn_if_it_names_nobody(node: &Node) {
             "controller.quorum.bootstrap.servers names none of the other controllers: name all of them, or with a new disk \
              this node begins a cluster of its own",
         );
+    }
+}
+
+/// While this controller has no other one of its cluster, says so if those that the settings name are of another one. It ends if
+/// all are at its start: its directory was brought from elsewhere.
+pub(crate) async fn look_for_strangers(node: Rc<Node>) {
+    let (servers, own) = (&node.settings.servers, node.cluster_id());
+    let is_alone = || node.leader().0 < 0 || node.peers().is_empty();
+    timer::sleep(Duration::from_millis(node.settings.fetch_timeout_ms)).await;
+    let mut is_start = true;
+    while !node.is_stopping() && servers.len() > 1 {
+        let mut strangers = Vec::new();
+        for server in servers.iter().filter(|_| is_alone()) {
+            let of = ask(&node.settings, server).await.map(|found| found.cluster_id);
+            let other = of.filter(|of| !of.is_empty() && *of != own);
+            strangers.extend(other.map(|of| format!("{server} of {of}")));
+        }
+        let why = format!(
+            "{} is of cluster {own}, but {}: give this node its own directories or empty ones, or name the controllers of \
+             its cluster (controller.quorum.bootstrap.servers)",
+            node.settings.dir.display(),
+            strangers.join(", ")
+        );
+        match strangers.len() {
+            0 => {}
+            // One alone may be who is wrong. This node is usually named, too.
+            many if is_start && many > 1 && many + 1 >= servers.len() && is_alone() => {
+                return node.fail(why);
+            }
+            _ => node.warn(&why),
+        }
+        is_start = false;
+        timer::sleep(Duration::from_millis(TELL_EVERY_MS)).await;
     }
 }
 

@@ -116,6 +116,8 @@ pub(crate) struct Node {
     active: RefCell<Option<(i32, Controller)>>,
     /// Whoever has fetched from this leader. Brokers have no directory here, also if they are one node with a controller.
     pub(crate) seen: RefCell<BTreeMap<(i32, TopicId), Seen>>,
+    /// Before there is a cluster: the ids of all that the settings name, once they are found.
+    pub(crate) founders: RefCell<Vec<i32>>,
     /// A controller that has said itself where it is: the log may say something else, or nothing.
     heard_at: RefCell<Option<VoterAt>>,
     pub(crate) changed: Notify,
@@ -144,6 +146,7 @@ impl Node {
             saved: Cell::default(),
             active: RefCell::default(),
             seen: RefCell::default(),
+            founders: RefCell::default(),
             heard_at: RefCell::default(),
             changed: Notify::default(),
         }

@@ -100,6 +100,7 @@ async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> 
     spawn(peers::ask_all(Rc::clone(&node)));
     spawn(peers::follow(Rc::clone(&node)));
     spawn(place::look_for_leader(Rc::clone(&node)));
+    spawn(formation::look_for_strangers(Rc::clone(&node)));
     spawn(place::keep(Rc::clone(&node)));
     while !node.is_stopping() {
         let now = now_ms();
