@@ -3,7 +3,7 @@
 /// A feature, and the lowest and highest level that is known here. A cluster that has another one keeps the broker out.
 pub const FEATURES: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, 15, 33),
-    ("kraft.version", 0, 1),
+    (KRAFT_VERSION, 0, 1),
     (CONSUMER_GROUPS, 0, 1),
     ("transaction.version", 0, 2),
     (ELIGIBLE_LEADERS, 0, 1),
@@ -14,6 +14,8 @@ pub const FEATURES: &[(&str, i16, i16)] = &[
 
 /// Which records there are.
 pub const METADATA_VERSION: &str = "metadata.version";
+/// The log of the controllers says who votes (KIP-853).
+pub const KRAFT_VERSION: &str = "kraft.version";
 /// Replicas that left while too few were in sync may lead (KIP-966).
 pub const ELIGIBLE_LEADERS: &str = "eligible.leader.replicas.version";
 /// Groups of the consumer protocol are served (KIP-848).

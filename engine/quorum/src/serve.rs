@@ -8,6 +8,7 @@ use crate::voters::key;
 use crate::{changes, describe, disk, formation, opening, peers, place};
 use access::{ANONYMOUS, Who};
 use consensus::{LogEnd, NodeId, VoteRequest as Vote};
+use metadata::features::{FEATURES, KRAFT_VERSION};
 use metadata::permitted::to_cluster;
 use model::limits::CONTROL_FRAME_BYTES_MAX;
 use model::{ErrorCode, TopicId};
@@ -253,7 +254,7 @@ async fn answer(
         // One from the future is answered in the oldest version (KIP-511).
         let version = if is_known { version } else { 0 };
         begin_response(&mut out, key, version, header.correlation_id);
-        api_versions(is_known).encode(&mut out, version);
+        api_versions(node, is_known).encode(&mut out, version);
         finish_frame(&mut out, 0, 0);
         return Ok(out);
     }
@@ -367,12 +368,14 @@ fn may_to_cluster(node: &Node, who: &Who, key: ApiKey) -> bool {
 async fn envelope(node: &Rc<Node>, asked: &EnvelopeRequest) -> EnvelopeResponse {
     let refused =
         |error: ErrorCode| EnvelopeResponse { error_code: error.code(), ..Default::default() };
-    let (leader, _) = node.leader();
-    if leader != node.settings.node_id {
+    let leader = node.leader();
+    if leader.0 != node.settings.node_id {
         return refused(ErrorCode::NotController);
     }
     let Some(who) = sender_of(asked) else { return refused(ErrorCode::InvalidRequest) };
     match enclosed(node, &who, &asked.request_data).await {
+        // The broker asks the next one; what is inside would reach the client as an error.
+        _ if node.leader() != leader || node.is_stopping() => refused(ErrorCode::NotController),
         Ok(response_data) => {
             EnvelopeResponse { response_data: Some(response_data), ..Default::default() }
         }
@@ -408,19 +411,23 @@ async fn enclosed(node: &Rc<Node>, who: &Who, request: &[u8]) -> Result<Vec<u8>,
     Ok(out.split_off(PREFIX_BYTES))
 }
 
-fn api_versions(is_known: bool) -> ApiVersionsResponse {
+fn api_versions(node: &Node, is_known: bool) -> ApiVersionsResponse {
     let range = |(key, max_version): &(ApiKey, i16)| ApiVersion {
         api_key: *key as i16,
         min_version: if *key == ApiKey::Fetch { FETCH_MIN } else { key.api().advertised_min },
         max_version: *max_version,
     };
     let error = if is_known { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
-    // Apache Kafka's controllers ask for this before they give a vote.
-    let by_records =
-        Feature { name: "kraft.version".to_owned(), min_level: 0, max_level: 1, level: 1 };
+    // Kafka's tools ask the active one for levels; the others know none but that of their own log.
+    let (levels, _) = node.decide(|active| active.state().features.clone()).unwrap_or_default();
+    let feature = |&(name, min_level, max_level): &(&str, i16, i16)| {
+        let level = levels.get(name).copied().unwrap_or(i16::from(name == KRAFT_VERSION));
+        Feature { name: name.to_owned(), min_level, max_level, level }
+    };
     ApiVersionsResponse {
         error_code: error.code(),
-        features: vec![by_records],
+        features: FEATURES.iter().map(feature).collect(),
+        features_epoch: node.high_watermark().max(0),
         api_keys: SERVED.iter().map(range).collect(),
         ..Default::default()
     }
