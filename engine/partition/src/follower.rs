@@ -4,7 +4,7 @@
 //! answer counts only for the copy that it was asked for.
 
 use model::{LeaderEpoch, Offset, RecordBatch, TopicPartition};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Offsets that one batch without records stands for, at most.
 pub const GAP_MAX: i64 = 1 << 30;
@@ -68,6 +68,8 @@ pub enum Take {
     Known,
     /// It is not as its leader wrote it.
     Damaged,
+    /// It is of a later leadership than the one that was asked: that is asked again.
+    Later,
     /// A gap of which the beginning is deleted here: the copy is filled up to this offset.
     Fill(Offset),
     /// It was written anew there, over where the copy ends: it is taken as a whole, afterwards.
@@ -99,6 +101,8 @@ pub struct Follower {
     behind: BTreeMap<TopicPartition, Option<LeaderEpoch>>,
     /// Partitions of which the source keeps nothing at the copy's end, and where it begins.
     begins: BTreeMap<TopicPartition, Offset>,
+    /// Leaderships that have sent a batch of a later one.
+    doubted: BTreeSet<(TopicPartition, LeaderEpoch)>,
 }
 
 impl Follower {
@@ -111,6 +115,7 @@ impl Follower {
             rests_ms: BTreeMap::new(),
             behind: BTreeMap::new(),
             begins: BTreeMap::new(),
+            doubted: BTreeSet::new(),
         }
     }
 
@@ -272,7 +277,12 @@ impl Follower {
 
     /// A batch came, of a source with this HighWatermark.
     #[must_use]
-    pub fn on_batch(&self, at: Position, batch: RecordBatch<'_>, high_watermark: Offset) -> Take {
+    pub fn on_batch(
+        &mut self,
+        at: Position,
+        batch: RecordBatch<'_>,
+        high_watermark: Offset,
+    ) -> Take {
         assert!(!self.begins.contains_key(&at.id), "`on_records` comes first");
         let (base, last) = (batch.base_offset(), batch.last_offset());
         if last < at.end {
@@ -286,6 +296,8 @@ impl Follower {
         };
         if batch.last_offset_delta() < 0 || !batch.crc_matches() || !is_in_place {
             Take::Damaged
+        } else if self.doubts(at, batch.leader_epoch()) {
+            Take::Later
         } else if base < at.start && batch.record_count() == 0 {
             Take::Fill(last.plus(1))
         } else if base < at.end {
@@ -293,6 +305,14 @@ impl Follower {
         } else {
             Take::Append
         }
+    }
+
+    /// Apache Kafka reads its file while it sends: who is deposed meanwhile may send what it has copied from the next leader
+    /// (KAFKA-18723), and no epoch would tell afterwards where the logs part. Such a one refuses the next fetch. One that
+    /// answers has a log that is ahead of the metadata, as after `decide-alone`, and is believed.
+    fn doubts(&mut self, at: Position, batch: LeaderEpoch) -> bool {
+        let asked = at.leader_epoch.filter(|asked| batch > *asked);
+        asked.is_some_and(|asked| self.doubted.insert((at.id, asked)))
     }
 
     /// All of an answer is taken.

@@ -59,7 +59,7 @@ pub enum Decision {
 pub enum NotCounted {
     /// The partition is not to be there, as far as this leader knows.
     NoReplica,
-    /// A broker that has begun anew since.
+    /// A broker that has begun anew since, or a client that poses as one.
     OldEpoch,
 }
 
@@ -192,7 +192,8 @@ impl InSyncReplicas {
     ) -> Result<bool, NotCounted> {
         let end = has.end;
         let follower = self.others.get_mut(&from).ok_or(NotCounted::NoReplica)?;
-        if epoch >= 0 && follower.registered.is_some_and(|registered| epoch < registered) {
+        // Every broker of a cluster that this one can join names its epoch (KIP-903): who names none is no follower.
+        if follower.registered.is_some_and(|registered| epoch < registered) {
             return Err(NotCounted::OldEpoch);
         }
         if follower.fetch == fetch && follower.end == Some(end) {
@@ -595,6 +596,8 @@ mod tests {
         assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none(), "it was another");
         let old = replicas.on_fetch((BrokerId(3), 30), 9, Offset(0)..Offset(100), Offset(100), 3);
         assert_eq!(old, Err(NotCounted::OldEpoch));
+        let none = replicas.on_fetch((BrokerId(3), -1), 9, Offset(0)..Offset(100), Offset(100), 3);
+        assert_eq!(none, Err(NotCounted::OldEpoch));
         let stranger =
             replicas.on_fetch((BrokerId(7), 70), 9, Offset(0)..Offset(100), Offset(100), 3);
         assert_eq!(stranger, Err(NotCounted::NoReplica));

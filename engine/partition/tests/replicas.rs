@@ -78,7 +78,7 @@ impl Copied {
                 self.epochs.push((epoch, self.at.end));
                 self.end_at(batch.last_offset().plus(1));
             }
-            Take::Known | Take::Damaged => {}
+            Take::Known | Take::Damaged | Take::Later => {}
         }
         self.follower.on_copied(self.at, committed);
         format!("{take:?}")
@@ -110,6 +110,10 @@ impl Copied {
                 self.epochs = command.words().iter().map(first).collect();
                 self.at.start = Offset(command.number("start", 0));
                 self.end_at(end);
+                "so".to_owned()
+            }
+            "led" => {
+                self.at.leader_epoch = Some(epoch);
                 "so".to_owned()
             }
             "ask" => {

@@ -594,6 +594,7 @@ impl Copier {
                         hosted.complain(&format!("a batch at offset {base} came damaged"));
                         Err(ErrorCode::CorruptMessage)
                     }
+                    Take::Later => Err(ErrorCode::FencedLeaderEpoch),
                     Take::Fill(to) => self.fill(hosted, to, epoch),
                     Take::After(mend) => {
                         self.mend(one, mend).await;

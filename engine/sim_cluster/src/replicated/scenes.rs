@@ -12,7 +12,7 @@ use wire::{ApiKey, fetch, produce};
 pub(super) const WIDE: &str = TOPICS[0].0;
 
 /// Three brokers to which nothing happens by chance.
-fn calm() -> Run {
+pub(super) fn calm() -> Run {
     calmed(Run::new(0, false))
 }
 
@@ -24,7 +24,7 @@ pub(super) fn calmed(mut run: Run) -> Run {
 }
 
 impl Run {
-    fn model(&self) -> std::cell::RefMut<'_, Controller> {
+    pub(super) fn model(&self) -> std::cell::RefMut<'_, Controller> {
         let Controllers::Model(node) = &self.controllers else { panic!("they are their own") };
         node.controller.borrow_mut()
     }
@@ -34,7 +34,7 @@ impl Run {
     }
 
     /// Runs a client to its end; `meanwhile` is done once it has begun.
-    fn visit_while<T: 'static>(
+    pub(super) fn visit_while<T: 'static>(
         &mut self,
         client: impl AsyncFnOnce(Leaders) -> T + 'static,
         meanwhile: impl FnOnce(&mut Self),
@@ -200,7 +200,7 @@ fn who_comes_to_lead_while_a_coordinator_is_asked_spoils_no_transaction() {
 }
 
 /// A marker for the first partition, as a coordinator on another broker sends it.
-async fn commit_by_hand(
+pub(super) async fn commit_by_hand(
     leaders: &mut Leaders,
     producer: Producer,
     coordinator_epoch: i32,
@@ -688,7 +688,8 @@ async fn fetch_as(
     let from = fetch::FetchAsk { partition: 0, offset };
     let asked = fetch::FetchPartition::of_consumer(TopicRef::Id(topic), from, 100);
     let asked = [fetch::FetchPartition { last_fetched_epoch, ..asked }].into_iter();
-    let who = fetch::Replica { id, epoch: -1, session_id: 0, session_epoch: -1, forgotten: &[] };
+    let epoch = i64::MAX;
+    let who = fetch::Replica { id, epoch, session_id: 0, session_epoch: -1, forgotten: &[] };
     let limits = fetch::FetchLimits { max_wait_ms: 0, ..kafka_follower::LIMITS };
     let put = |out: &mut _| fetch::put_partitions_request(out, VERSION, limits, Some(who), asked);
     let frame = peer.exchange(ApiKey::Fetch, VERSION, put).await?;
