@@ -532,9 +532,17 @@ impl Copier {
             Ok(Answer::GivenUp)
         };
         let answer = async {
-            let received = self.connection.receive();
-            let answer = timer::before(Some(clock::now() + patience), received).await;
-            answer.ok_or_else(|| format!("no answer within {patience:?}"))?.map(Answer::Came)
+            let socket = Rc::clone(self.connection.socket.socket());
+            let mut received = std::pin::pin!(self.connection.receive());
+            // A large answer over a slow link takes any time: only silence ends it.
+            loop {
+                let before = socket.receives();
+                match timer::before(Some(clock::now() + patience), &mut received).await {
+                    Some(answer) => return answer.map(Answer::Came),
+                    None if socket.receives() != before => {}
+                    None => return Err(format!("no answer within {patience:?}")),
+                }
+            }
         };
         let answer = runtime::race(answer, more).await;
         if matches!(answer, Ok(Answer::GivenUp)) {
