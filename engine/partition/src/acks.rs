@@ -64,6 +64,18 @@ impl Replication {
         }
         Ok(self)
     }
+
+    /// Whether enough are in sync to commit anything. As in Kafka never more are needed than the partition has.
+    ///
+    /// # Errors
+    /// `NotEnoughReplicas`.
+    pub fn check_in_sync(self) -> Result<(), ErrorCode> {
+        assert!(self.in_sync <= self.replicas, "who is in sync is a replica");
+        if self.in_sync < self.in_sync_min.min(self.replicas) {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+        Ok(())
+    }
 }
 
 /// When a producer is answered.
@@ -90,17 +102,15 @@ impl Demand {
     /// What these acks ask of a topic of this durability.
     ///
     /// # Errors
-    /// `NotEnoughReplicas`: all of them are asked for, and too few are in sync. As in Kafka never more are needed than
-    /// the partition has.
+    /// `NotEnoughReplicas`: all of them are asked for, and too few are in sync.
     pub fn of(
         acks: Acks,
         durability: Durability,
         replication: Replication,
     ) -> Result<Self, ErrorCode> {
         assert!(replication.in_sync <= replication.replicas, "who is in sync is a replica");
-        let needed = replication.in_sync_min.min(replication.replicas);
-        if acks == Acks::All && replication.in_sync < needed {
-            return Err(ErrorCode::NotEnoughReplicas);
+        if acks == Acks::All {
+            replication.check_in_sync()?;
         }
         let level = match durability {
             Durability::Acks if acks == Acks::All => Level::Durable,

@@ -34,6 +34,8 @@ const RETRY: Duration = Duration::from_millis(200);
 /// The versions that are spoken with other brokers.
 const MARKERS_VERSION: i16 = 2;
 const PROOFS_VERSION: i16 = 5;
+/// A marker that other replicas are to have is committed within so long, or tried again: sooner than `peers::ask` gives up.
+const COMMITTED_WITHIN: Duration = Duration::from_millis(2_500);
 /// So long a client that ends its transaction is kept waiting for the markers; what it does next
 /// finds them there then. Its outcome is decided before, whatever happens.
 const MARKERS_WITHIN: Duration = Duration::from_secs(2);
@@ -185,9 +187,14 @@ async fn mark_all(
     }
     let known = here;
     let ids: Vec<TopicPartition> = known.iter().map(|(id, _)| *id).collect();
+    // Another broker may have taken this coordinator's place, and have ended the transaction here already.
+    let writer = match image.has_peers() && ending.transaction_version >= 2 {
+        true => Writer::CoordinatorWithNewEpoch,
+        false => Writer::Coordinator,
+    };
     let mut left = Vec::new();
     for ((_, partition), result) in
-        known.into_iter().zip(mark(shard, ending.marker, ids, Writer::Coordinator).await)
+        known.into_iter().zip(mark(shard, ending.marker, ids, writer).await)
     {
         match result {
             Ok(()) => {}
@@ -293,11 +300,16 @@ async fn mark_here(
             Err(error) => results.push((id, Err(error))),
         }
     }
+    // Too few may be in sync from now on, for any time: the other partitions of a request are not to wait with this one.
+    let deadline = shard.image().has_peers().then(|| clock::now() + COMMITTED_WITHIN);
+    let in_time = |result: Option<_>| result.unwrap_or(Err(ErrorCode::RequestTimedOut));
     for (id, log) in groups {
-        results.push((id, log.mark(&shard, marker, writer).await));
+        let marked = timer::before(deadline, log.mark(&shard, marker, writer));
+        results.push((id, in_time(marked.await)));
     }
     for (id, failures, hosted, end) in begun {
-        results.push((id, hosted.until_committed(end, failures).await));
+        let committed = timer::before(deadline, hosted.until_committed(end, failures));
+        results.push((id, in_time(committed.await)));
     }
     results
 }

@@ -16,6 +16,7 @@ use model::{
 };
 use partition::{
     Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Proof,
+    Replication,
 };
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -52,8 +53,8 @@ pub(crate) trait Host: 'static {
     fn watch_followers(&self, id: TopicPartition);
     /// A follower that is so long behind is not in sync.
     fn lag_ms_max(&self) -> u64;
-    /// As `Replication::check_leads`, of a partition as the metadata has it.
-    fn check_leads(&self, id: TopicPartition) -> Result<(), ErrorCode>;
+    /// As `Replication::check_leads`, of a partition as the metadata has it; and who has it, if that knows it.
+    fn check_leads(&self, id: TopicPartition) -> Result<Option<Replication>, ErrorCode>;
     /// Whether consumers are sent to followers.
     fn sends_to_followers(&self) -> bool;
 }
@@ -92,7 +93,7 @@ struct AckWaiter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
     Coordinator,
-    /// One on another broker, whose marker begins an epoch of the producer (KIP-1228): what it sent twice may come late.
+    /// One of a cluster, whose marker begins an epoch of the producer (KIP-1228): what it sent twice may come late.
     CoordinatorWithNewEpoch,
     /// By WriteTxnMarkers.
     Operator,
@@ -359,7 +360,7 @@ impl HostedPartition {
         writer: Writer,
     ) -> Result<Offset, ErrorCode> {
         self.check_writable()?;
-        host.check_leads(self.id)?;
+        host.check_leads(self.id)?.map_or(Ok(()), Replication::check_in_sync)?;
         let marker = &match writer {
             Writer::Coordinator | Writer::CoordinatorWithNewEpoch => *marker,
             Writer::Operator => self.producers.borrow().by_operator(*marker),

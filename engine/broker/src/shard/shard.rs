@@ -941,12 +941,12 @@ impl Host for Shard {
         self.node.lag_ms_max()
     }
 
-    fn check_leads(&self, id: TopicPartition) -> Result<(), ErrorCode> {
+    fn check_leads(&self, id: TopicPartition) -> Result<Option<partition::Replication>, ErrorCode> {
         let image = self.image.borrow();
         let topic = image.by_id.get(&id.topic_id);
         let replication =
             topic.and_then(|topic| Some(topic.replication(topic.placed(id.partition.0)?)));
-        replication.map_or(Ok(()), |one| one.check_leads(|| self.node.is_cut_off()).map(drop))
+        replication.map(|one| one.check_leads(|| self.node.is_cut_off())).transpose()
     }
 
     fn sends_to_followers(&self) -> bool {

@@ -3,43 +3,64 @@
 use crate::api::rooms::Partitions;
 use crate::network::answer::read;
 use crate::network::request::Request;
+use metadata::image::MetadataImage;
 use model::{ErrorCode, Marker, Producer, ProducerId};
 use runtime::Slice;
 use wire::WireError;
 use wire::messages::{
-    TopicErrors, WritableTxnMarkerResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+    TopicErrors, WritableTxnMarker, WritableTxnMarkerResult, WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+
+/// So many topics of a request wait for their commits together: Apache Kafka's coordinators send the markers of all
+/// producers in one request, and the next one when that is answered.
+const AT_A_TIME: usize = 64;
 
 pub(crate) async fn handle(
     partitions: Partitions<'_>,
     request: &Request,
 ) -> Result<WriteTxnMarkersResponse, WireError> {
     let asked = read::<WriteTxnMarkersRequest>(request)?;
-    let image = partitions.image();
-    let (mut markers, mut slice) = (Vec::new(), Slice::begin());
-    for asked in asked.markers {
-        let marker = Marker {
-            producer: Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch },
-            commit: asked.transaction_result,
-            coordinator_epoch: asked.coordinator_epoch,
-        };
-        let mut topics = Vec::new();
-        for topic in asked.topics {
-            slice.rest().await;
-            let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
-            let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
-            let mut results =
-                partitions.mark(marker, asked.transaction_version, found).await.into_iter();
-            let one = |index: &i32| {
-                let result = match known(index) {
-                    Some(_) => results.next().expect("a result for each that is known"),
-                    None => Err(ErrorCode::UnknownTopicOrPartition),
-                };
-                (*index, result.err().unwrap_or(ErrorCode::None))
-            };
-            topics.push(TopicErrors::new(&topic.name, topic.partition_indexes.iter().map(one)));
+    let image = &partitions.image();
+    let unanswered = |marker: &WritableTxnMarker| WritableTxnMarkerResult {
+        producer_id: marker.producer_id,
+        topics: vec![TopicErrors::default(); marker.topics.len()],
+    };
+    let mut markers: Vec<_> = asked.markers.iter().map(unanswered).collect();
+    let (mut begun, mut slice) = (Vec::new(), Slice::begin());
+    for (marker, told) in asked.markers.iter().zip(&mut markers) {
+        for (topic, told) in marker.topics.iter().zip(&mut told.topics) {
+            begun.push(async move { *told = mark(partitions, image, marker, topic).await });
+            if begun.len() == AT_A_TIME {
+                runtime::all(std::mem::take(&mut begun)).await;
+                slice.rest().await;
+            }
         }
-        markers.push(WritableTxnMarkerResult { producer_id: asked.producer_id, topics });
     }
+    runtime::all(begun).await;
     Ok(WriteTxnMarkersResponse { markers })
+}
+
+async fn mark(
+    partitions: Partitions<'_>,
+    image: &MetadataImage,
+    asked: &WritableTxnMarker,
+    topic: &WritableTxnMarkerTopic,
+) -> TopicErrors {
+    let marker = Marker {
+        producer: Producer { id: ProducerId(asked.producer_id), epoch: asked.producer_epoch },
+        commit: asked.transaction_result,
+        coordinator_epoch: asked.coordinator_epoch,
+    };
+    let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
+    let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
+    let mut results = partitions.mark(marker, asked.transaction_version, found).await.into_iter();
+    let one = |index: &i32| {
+        let result = match known(index) {
+            Some(_) => results.next().expect("a result for each that is known"),
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+        };
+        (*index, result.err().unwrap_or(ErrorCode::None))
+    };
+    TopicErrors::new(&topic.name, topic.partition_indexes.iter().map(one))
 }
