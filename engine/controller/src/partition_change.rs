@@ -7,10 +7,10 @@ use crate::controller::Controller;
 use crate::state::{AS_BEFORE, NOBODY};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::TopicId;
-use wire::metadata_records::{MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED};
+use wire::metadata_records::{
+    LOST, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
+};
 
-/// Directories below this one stand for none in particular; this one for one that is lost.
-const LOST: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 /// The leader was not in sync when it was elected, and is yet to say that it has begun anew.
 pub(crate) const RECOVERING: i8 = 1;
 

@@ -126,7 +126,9 @@ impl Cluster {
     /// Of all topics if none is named.
     fn clear_eligible(&mut self, name: &str) {
         for topic in self.topics.values_mut().filter(|one| name.is_empty() || *one.name == *name) {
-            topic.partitions.values_mut().for_each(|one| one.eligible = Arc::default());
+            for one in topic.partitions.values_mut() {
+                (one.eligible, one.last_eligible) = Default::default();
+            }
         }
     }
 
@@ -218,6 +220,7 @@ fn partition_of(record: &PartitionRecord) -> PartitionImage {
         replicas: ids(&record.replicas),
         in_sync: ids(&record.isr),
         eligible: record.eligible_leader_replicas.as_deref().map(ids).unwrap_or_default(),
+        last_eligible: record.last_known_elr.as_deref().map(ids).unwrap_or_default(),
         directories: record.directories.as_slice().into(),
     }
 }
@@ -240,6 +243,9 @@ fn change_partition(partition: &mut PartitionImage, record: &PartitionChangeReco
     }
     if let Some(eligible) = &record.eligible_leader_replicas {
         partition.eligible = ids(eligible);
+    }
+    if let Some(last) = &record.last_known_elr {
+        partition.last_eligible = ids(last);
     }
     if let Some(directories) = &record.directories {
         partition.directories = directories.as_slice().into();

@@ -14,6 +14,7 @@ use model::{
 use partition::Replication;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use wire::metadata_records::LOST;
 
 const TIERED: &str = "remote.storage.enable";
 
@@ -35,6 +36,7 @@ impl OneNode {
             partition_epoch: 0,
             is_recovering: false,
             eligible: Arc::default(),
+            last_eligible: Arc::default(),
             replicas: Arc::clone(&only),
             in_sync: only,
             directories: Arc::new([]),
@@ -163,6 +165,8 @@ pub struct MetadataImage {
     pub features: (BTreeMap<String, i16>, i64),
     /// What is set on this broker while it runs, by name, whether it means something here or not.
     pub dynamic: BTreeMap<String, DynamicValue>,
+    /// What is set on all brokers while they run.
+    pub on_all_brokers: SettingValues,
     /// Who may log in, and do what.
     pub secured: Arc<Secured>,
     /// What is set on this broker, by the cluster, too; only of a cluster.
@@ -184,6 +188,20 @@ impl MetadataImage {
     #[must_use]
     pub fn has_peers(&self) -> bool {
         self.brokers.len() > 1
+    }
+
+    /// What holds for topics that do not say otherwise, where this broker's own settings are `set`.
+    #[must_use]
+    pub fn on_broker<'a>(&'a self, set: &'a SettingValues) -> &'a SettingValues {
+        if self.brokers.is_empty() { set } else { &self.on_broker }
+    }
+
+    /// The replicas that cannot be reached: their broker is away, or has lost them.
+    pub fn offline(&self, placed: &PartitionImage) -> Vec<i32> {
+        let is_away = |id: &BrokerId| self.brokers.get(id).is_none_or(|one| one.is_fenced);
+        let is_offline = |id: &&BrokerId| is_away(id) || placed.directory_on(**id) == Some(LOST);
+        let replicas = placed.replicas.iter().filter(|_| !self.brokers.is_empty());
+        replicas.filter(is_offline).map(|id| id.0).collect()
     }
 
     /// The topic of this name.
@@ -278,6 +296,7 @@ impl MetadataImage {
                     partition_epoch: -1,
                     is_recovering: false,
                     eligible: Arc::default(),
+                    last_eligible: Arc::default(),
                     replicas: if is_here { Arc::new([me]) } else { Arc::new([]) },
                     in_sync: Arc::new([]),
                     directories: Arc::new([]),
@@ -351,6 +370,7 @@ impl MetadataImage {
             brokers: cluster.brokers.clone(),
             features: (cluster.features.clone(), offset),
             dynamic,
+            on_all_brokers: cluster.on_cluster.clone(),
             secured: Arc::clone(&cluster.secured),
             ..Self::default()
         };

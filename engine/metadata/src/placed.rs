@@ -21,6 +21,8 @@ pub struct PartitionImage {
     pub in_sync: Arc<[BrokerId]>,
     /// Not in sync, and may be elected all the same (KIP-966).
     pub eligible: Arc<[BrokerId]>,
+    /// Were eligible, and may have lost something since.
+    pub last_eligible: Arc<[BrokerId]>,
     /// The data directory of each replica, in their order, as far as brokers have told (KIP-858).
     pub directories: Arc<[TopicId]>,
 }

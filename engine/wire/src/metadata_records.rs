@@ -11,6 +11,8 @@ use model::varint::put_unsigned;
 
 /// The directory of a replica that has told none (KIP-858).
 pub const UNASSIGNED: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
+/// Directories below this one stand for none in particular; this one for one that is lost.
+pub const LOST: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 /// The only version of the frame.
 const FRAME: u32 = 1;
 

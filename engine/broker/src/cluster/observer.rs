@@ -211,6 +211,18 @@ impl Observer {
                 warning!("a setting is not taken as it is: {text}");
             }
         }
+        let listener = &node.config.member.as_ref().expect("only members observe").listener;
+        for (id, other) in
+            image.brokers.iter().filter(|(_, one)| !one.endpoints.contains_key(listener))
+        {
+            let names: Vec<&String> = other.endpoints.keys().collect();
+            let text = format!("broker {id} has no listener {listener}, only {names:?}");
+            if self.told.insert(text.clone()) {
+                warning!(
+                    "{text}: nothing is copied from it; all brokers need the same inter.broker.listener.name"
+                );
+            }
+        }
         let has_quotas = |image: &MetadataImage| image.secured.quotas.entries().next().is_some();
         if has_quotas(&image) && !has_quotas(&before) {
             warning!("the cluster has quotas: this broker holds no client to them");

@@ -4,8 +4,9 @@
 use crate::config::{Kind, SETTINGS, Setting, of_listener};
 use crate::network::listeners::Endpoint;
 use crate::shard::node::{Node, ServedListener};
-use metadata::image::MetadataImage;
+use metadata::image::{DynamicValue, MetadataImage};
 use metadata::in_force::Source;
+use std::collections::BTreeMap;
 use wire::messages::{DescribeConfigsEntry, DescribeConfigsSynonym};
 
 /// Where a value comes from that was set while the broker ran (DescribeConfigs v1).
@@ -92,13 +93,32 @@ fn is_secret(name: &str, value: &str) -> bool {
     }
 }
 
+/// The protocol's number of who has set a value while the broker ran.
+pub(crate) fn source_of(set: &DynamicValue) -> i8 {
+    if set.is_own { DYNAMIC_BROKER } else { DYNAMIC_ALL_BROKERS }
+}
+
+/// What was set on all brokers while they ran.
+pub(crate) fn of_all_brokers(image: &MetadataImage, synonyms: bool) -> Vec<DescribeConfigsEntry> {
+    let dynamic = |(name, value): (&String, &String)| {
+        (name.clone(), DynamicValue { value: value.clone(), is_own: false })
+    };
+    let mut entries = Vec::new();
+    put_dynamic(&mut entries, &image.on_all_brokers.iter().map(dynamic).collect(), synonyms);
+    entries
+}
+
 /// Puts in what was set while the broker ran.
-fn put_dynamic(entries: &mut Vec<DescribeConfigsEntry>, image: &MetadataImage, synonyms: bool) {
-    for (name, set) in &image.dynamic {
+fn put_dynamic(
+    entries: &mut Vec<DescribeConfigsEntry>,
+    dynamic: &BTreeMap<String, DynamicValue>,
+    synonyms: bool,
+) {
+    for (name, set) in dynamic {
         let known = entries.iter().position(|entry| entry.name == *name);
         let mut entry = known.map(|at| entries.swap_remove(at)).unwrap_or_default();
         entry.name.clone_from(name);
-        entry.config_source = if set.is_own { DYNAMIC_BROKER } else { DYNAMIC_ALL_BROKERS };
+        entry.config_source = source_of(set);
         entry.read_only = false;
         entry.is_sensitive = is_secret(name, &set.value);
         entry.value = Some(set.value.clone()).filter(|_| !entry.is_sensitive);
@@ -167,7 +187,7 @@ pub(crate) fn all(
     let id = fixed(&(own_id.0, own_id.1, Some(own_id.2.as_str())));
     let mut entries: Vec<_> =
         SETTINGS.iter().map(of).chain(FIXED.iter().map(fixed)).chain([id]).collect();
-    put_dynamic(&mut entries, image, synonyms);
+    put_dynamic(&mut entries, &image.dynamic, synonyms);
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     entries
 }

@@ -121,8 +121,12 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
     let Some(topic) = image.topic(name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, "no such topic"));
     };
-    let in_force = InForce { on_topic: &topic.settings, on_broker: topics.on_broker() };
-    Ok(entries(in_force, TOPIC_SETTINGS, Source::code, shown))
+    let on_broker = image.on_broker(topics.on_broker());
+    let source = |value: &Value| match image.dynamic.get(value.name) {
+        Some(set) if value.source == Source::Broker => broker_settings::source_of(set),
+        _ => value.source.code(),
+    };
+    Ok(entries(InForce { on_topic: &topic.settings, on_broker }, TOPIC_SETTINGS, source, shown))
 }
 
 /// A group that is not there may have settings, too.
@@ -132,7 +136,7 @@ fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
     }
     let image = topics.image();
     let in_force = InForce { on_topic: image.on_group(id), on_broker: topics.on_broker() };
-    let source = |source: Source| match source {
+    let source = |value: &Value| match value.source {
         Source::Topic => SOURCE_GROUP,
         other => other.code(),
     };
@@ -143,14 +147,14 @@ fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
 fn entries(
     in_force: InForce<'_>,
     settings: &[TopicSetting],
-    source: impl Fn(Source) -> i8,
+    source: impl Fn(&Value) -> i8,
     shown: Shown,
 ) -> Vec<DescribeConfigsEntry> {
     let entry = |setting: &TopicSetting| {
         let synonym = |value: Value| DescribeConfigsSynonym {
             name: value.name.to_owned(),
+            source: source(&value),
             value: Some(value.value),
-            source: source(value.source),
         };
         let synonyms = match shown.synonyms {
             true => in_force.values_of(setting).into_iter().map(synonym).collect(),
@@ -159,8 +163,8 @@ fn entries(
         let value = in_force.value_of(setting);
         DescribeConfigsEntry {
             name: setting.name.to_owned(),
+            config_source: source(&value),
             value: Some(value.value),
-            config_source: source(value.source),
             synonyms,
             config_type: setting.kind.code(),
             documentation: shown.documentation.then(|| setting.about.to_owned()),
@@ -175,8 +179,7 @@ fn broker(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
         return Err((ErrorCode::InvalidRequest, "this broker has another id"));
     }
     if name.is_empty() {
-        // What was set for all brokers at run time: nothing can be.
-        return Ok(Vec::new());
+        return Ok(broker_settings::of_all_brokers(&topics.image(), shown.synonyms));
     }
     Ok(broker_settings::all(topics.node(), &topics.image(), shown.documentation, shown.synonyms))
 }

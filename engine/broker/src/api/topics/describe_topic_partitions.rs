@@ -69,8 +69,9 @@ pub(crate) async fn handle(
                 leader_epoch: Some(placed.leader_epoch),
                 replica_nodes: node.told_ids(id, &placed.replicas),
                 isr_nodes: node.told_ids(id, &placed.in_sync),
-                eligible_leader_replicas: Some(Vec::new()),
-                last_known_elr: Some(Vec::new()),
+                eligible_leader_replicas: Some(node.told_ids(id, &placed.eligible)),
+                last_known_elr: Some(node.told_ids(id, &placed.last_eligible)),
+                offline_replicas: image.offline(placed),
                 ..Default::default()
             })
             .collect();

@@ -105,7 +105,7 @@ async fn all(
     // Who may not see one is not told of it.
     let seen = |topic: &&Arc<TopicImage>| rights.topic(Operation::Describe, &topic.name).is_ok();
     for topic in image.by_name.values().filter(seen) {
-        found.push(describe(node, topic, size).await?);
+        found.push(describe(node, image, topic, size).await?);
     }
     Ok(found)
 }
@@ -144,7 +144,7 @@ async fn by_id(
     let mut found = Vec::new();
     for id in each_once(ids).await {
         found.push(match image.by_id.get(&id) {
-            Some(topic) => describe(node, topic, size).await?,
+            Some(topic) => describe(node, image, topic, size).await?,
             None => unknown(None, id, ErrorCode::UnknownTopicId),
         });
     }
@@ -160,7 +160,7 @@ async fn by_name(
     let mut found = Vec::new();
     for name in names {
         if let Some(topic) = name.as_ref().and_then(|name| image.topic(name)) {
-            found.push(describe(node, topic, size).await?);
+            found.push(describe(node, image, topic, size).await?);
             continue;
         }
         let error = match &name {
@@ -208,6 +208,7 @@ const PARTITION_BYTES: usize = 34;
 
 async fn describe(
     node: &Node,
+    image: &MetadataImage,
     topic: &TopicImage,
     size: &mut AnswerSize,
 ) -> Result<MetadataTopic, WireError> {
@@ -223,7 +224,7 @@ async fn describe(
             leader_epoch: Some(placed.leader_epoch),
             replica_nodes: node.told_ids(id, &placed.replicas),
             isr_nodes: node.told_ids(id, &placed.in_sync),
-            offline_replicas: Vec::new(),
+            offline_replicas: image.offline(placed),
         }
     };
     Ok(MetadataTopic {
