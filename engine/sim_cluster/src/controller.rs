@@ -16,8 +16,9 @@ use wire::messages::{
     BrokerRegistrationResponse, RegisteredListener,
 };
 use wire::metadata_records::{
-    BrokerRegistrationChangeRecord, ConfigRecord, Endpoint, FeatureLevelRecord, MetadataRecord,
-    PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord, UNASSIGNED,
+    BrokerRegistrationChangeRecord, ConfigRecord, Endpoint, FeatureLevelRecord, LOST,
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    UNASSIGNED,
 };
 
 /// A broker that is silent for so long is fenced.
@@ -242,7 +243,8 @@ impl Controller {
         }
         let mut records = Vec::new();
         for directory in &asked.directories {
-            assert!(self.directories[&id].contains(&directory.id), "it has this directory");
+            let is_known = directory.id == LOST || self.directories[&id].contains(&directory.id);
+            assert!(is_known, "it has this directory");
             for topic in &directory.topics {
                 for AssignedPartition { partition_index } in &topic.partitions {
                     let partition = self.partition((topic.topic_id, *partition_index));
@@ -263,13 +265,27 @@ impl Controller {
             }
         }
         self.write(records);
+        self.without_where(id, |partition| partition.directory_on(id) == Some(LOST));
+        self.elect_where_nobody_leads();
         AssignReplicasToDirsResponse::default()
     }
 
     /// A broker leads nothing any more, and is in sync only where nobody else is.
     fn without(&mut self, gone: BrokerId) {
+        self.without_where(gone, |_| true);
+    }
+
+    fn elect_where_nobody_leads(&mut self) {
         self.change(|me, partition| {
-            if !partition.in_sync.contains(&gone) {
+            let leader = me.leader_among(partition, &partition.in_sync, NOBODY);
+            (partition.leader == NOBODY && leader != NOBODY)
+                .then(|| (partition.in_sync.to_vec(), leader))
+        });
+    }
+
+    fn without_where(&mut self, gone: BrokerId, is_meant: impl Fn(&PartitionImage) -> bool) {
+        self.change(|me, partition| {
+            if !partition.in_sync.contains(&gone) || !is_meant(partition) {
                 return None;
             }
             let rest: Vec<_> = partition.in_sync.iter().copied().filter(|id| *id != gone).collect();
@@ -354,11 +370,7 @@ impl Controller {
             should_shut_down = known.is_fenced || !all.any(leads);
         } else if known.is_fenced && !asked.want_fence && is_caught_up {
             self.set_broker(id, -1, 0);
-            self.change(|me, partition| {
-                let leader = me.leader_among(partition, &partition.in_sync, NOBODY);
-                (partition.leader == NOBODY && leader != NOBODY)
-                    .then(|| (partition.in_sync.to_vec(), leader))
-            });
+            self.elect_where_nobody_leads();
         }
         let is_fenced = self.cluster.brokers[&id].is_fenced;
         BrokerHeartbeatResponse { is_caught_up, is_fenced, should_shut_down, ..Default::default() }

@@ -1,12 +1,12 @@
 //! Tells the controllers in which data directory each replica is (KIP-858): what a disk that fails takes along, others lead
-//! then.
+//! then. So they do with a replica that fails alone: it is told as lost.
 
 use crate::cluster::controllers;
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
 use metadata::image::{MetadataImage, NOBODY};
 use model::{ErrorCode, TopicId, TopicPartition};
-use runtime::timer;
+use runtime::{clock, timer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,10 +15,13 @@ use wire::messages::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, AssignedDirectory,
     AssignedPartition, AssignedTopic,
 };
+use wire::metadata_records::LOST;
 
 /// Controllers take so many at a time.
 const AT_A_TIME: usize = 2000;
 const RETRY: Duration = Duration::from_secs(1);
+/// Not all that takes a replica offline says so.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Since this level of `metadata.version` (3.7-IV2) controllers know directories.
 const KNOWN_SINCE: i16 = 17;
 
@@ -43,14 +46,18 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
             continue;
         }
         let is_new = || {
-            (!Arc::ptr_eq(&image, &shard.image()) || moves != shard.moves.done.get()).then_some(())
+            let has_failed = shard.membership.has_failed.take();
+            let has_moved = moves != shard.moves.done.get();
+            (has_failed || has_moved || !Arc::ptr_eq(&image, &shard.image())).then_some(())
         };
-        shard.membership.changed.until(is_new).await;
+        timer::before(Some(clock::now() + LOOK_EVERY), shard.membership.changed.until(is_new))
+            .await;
     }
 }
 
 /// Replicas that are in another directory than the controllers know, with theirs. Of a partition that nobody leads nothing
-/// is told: a disk that was replaced has none of its records, and would be taken for one that may lead.
+/// is told: a disk that was replaced has none of its records, and would be taken for one that may lead. Only one that was
+/// told as lost is told as back, if it has records or nobody counts on them.
 fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)> {
     if !are_known(image) {
         return Vec::new();
@@ -59,8 +66,18 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
     let is_at = |hosted: &Rc<crate::partitions::hosted_partition::HostedPartition>| {
         let directory = hosted.log.home().id();
         let placed = image.by_id.get(&hosted.id.topic_id)?.placed(hosted.id.partition.0)?;
-        let is_told = placed.directory_on(me) == Some(directory);
-        (!is_told && placed.leader != NOBODY).then_some((hosted.id, directory))
+        let told = placed.directory_on(me);
+        if hosted.log.is_offline() {
+            // Of a directory that fails the heartbeats tell; but the controllers may take it for another one, after a move.
+            let is_alone = !hosted.log.home().health().is_offline() || told != Some(directory);
+            let is_spared = placed.in_sync.contains(&me) && placed.in_sync.len() > 1;
+            return (is_alone && is_spared && told != Some(LOST)).then_some((hosted.id, LOST));
+        }
+        let counted_on = [&placed.in_sync, &placed.eligible, &placed.last_eligible];
+        let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
+        let is_back = told == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
+        let is_told = told == Some(directory);
+        (!is_told && (placed.leader != NOBODY || is_back)).then_some((hosted.id, directory))
     };
     shard.all_hosted().iter().filter_map(is_at).take(AT_A_TIME).collect()
 }

@@ -5,7 +5,7 @@ use client::Connection;
 use model::{BrokerId, Offset, TopicPartition};
 use runtime::notify::Notify;
 use runtime::turns::Turns;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(crate) struct Membership {
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// Replicas that were given up, and are yet to be begun anew.
     pub(crate) given_up: RefCell<BTreeSet<TopicPartition>>,
+    /// A replica has gone offline since that was looked for.
+    pub(crate) has_failed: Cell<bool>,
     /// Share groups whose members wait until others know where the group begins.
     pub(crate) beginning: Rc<Turns<String>>,
     /// Something is proposed, or the metadata says something new.

@@ -922,6 +922,10 @@ impl Host for Shard {
     }
 
     fn on_lost(self: Rc<Self>, id: TopicPartition) {
+        if self.replica(id).is_some_and(|hosted| hosted.log.is_offline()) {
+            self.membership.has_failed.set(true);
+            self.membership.changed.notify();
+        }
         let follower = self.followers.borrow().get(&id).cloned();
         if let Some(follower) = follower {
             follower.on_lost(&self);
