@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod controller_scenes;
 #[cfg(test)]
+mod member_scenes;
+#[cfg(test)]
 mod scenes;
 
 use crate::administrator::{Administrator, Wanted};

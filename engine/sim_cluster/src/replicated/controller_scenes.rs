@@ -4,7 +4,9 @@ use super::scenes::{WIDE, calmed};
 use super::*;
 use crate::linearizable::Told;
 use crate::peer::{Peer, one_record};
-use wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use client::{Connection, Settings};
+use model::ErrorCode;
+use wire::messages::*;
 
 impl Run {
     fn controller_of(&self, node: i32) -> Peer {
@@ -18,6 +20,22 @@ impl Run {
         let told: DescribeClusterResponse =
             self.visit(async move |_| peer.ask(&asked, 1).await.unwrap());
         told.controller_id
+    }
+
+    /// Whether a controller gives its vote to this one, whose log is as long as can be, in a far epoch.
+    fn votes_for(&mut self, node: i32, candidate: i32) -> bool {
+        let partition = VotePartition {
+            replica_epoch: 1_000,
+            replica_id: candidate,
+            last_offset_epoch: 999,
+            ..Default::default()
+        };
+        let topic =
+            VoteTopic { topic_name: METADATA_TOPIC.to_owned(), partitions: vec![partition] };
+        let asked = VoteRequest { cluster_id: None, voter_id: node, topics: vec![topic] };
+        let mut peer = self.controller_of(node);
+        let told: Option<VoteResponse> = self.visit(async move |_| peer.ask(&asked, 2).await);
+        told.is_some_and(|told| told.topics.iter().any(|topic| topic.partitions[0].vote_granted))
     }
 
     /// What a controller tells who makes the topic "late", or only asks whether it could.
@@ -223,4 +241,136 @@ fn who_is_elected_while_the_one_before_is_silent_is_followed_at_once() {
         assert!(elected_in > before);
         assert_eq!(epoch(&run), elected_in, "it has resigned, after {wait_ms} ms");
     }
+}
+
+#[test]
+fn a_controller_votes_once_in_an_epoch_also_if_its_disk_fails() {
+    const EIO: i32 = 5;
+    for failure in [None, Some(EIO)] {
+        let mut run = Run::new(0, true);
+        run.wear = Wear::Refusals;
+        let mut run = calmed(run);
+        (1..3).for_each(|number| run.world.kill(run.members[number].machine));
+        run.world.run_for(Duration::from_secs(1));
+        run.members[0].disk.set_failing(failure);
+        let first = run.votes_for(1, 2);
+        run.world.cut_power(run.members[0].machine);
+        run.members[0].disk.set_failing(None);
+        run.start(1);
+        run.world.run_for(Duration::from_secs(1));
+        assert_eq!([first, run.votes_for(1, 3)], [failure.is_none(), failure.is_some()]);
+    }
+}
+
+#[test]
+fn nothing_is_decided_that_only_the_disk_of_the_active_controller_has() {
+    let mut run = calmed(Run::new(0, true));
+    let active = run.active_for(1);
+    let (slow, away) = (active % 3 + 1, (active + 1) % 3 + 1);
+    run.world.kill(run.members[away as usize - 1].machine);
+    run.world.run_for(Duration::from_secs(1));
+    assert_eq!(run.create_at(active, true), Some(Told::Found(false)));
+    run.members[slow as usize - 1].disk.set_slowness(1_000_000);
+    assert_eq!(run.create_at(active, false), Some(Told::Unknown(true)));
+}
+
+#[test]
+fn a_controller_that_is_gone_takes_no_broker_of_its_id_along() {
+    let mut run = calmed(Run::new(0, true));
+    let listener = format!("PLAINTEXT://{}:9092", address_of(3));
+    run.settings = vec![("process.roles", "broker".to_owned()), ("listeners", listener)];
+    run.world.kill(run.members[2].machine);
+    run.start(3);
+    run.until_whole_for(Duration::from_secs(2));
+}
+
+#[test]
+fn no_vote_is_taken_away_that_a_majority_needs() {
+    let mut run = calmed(Run::new(0, true));
+    let away = run.active_for(1);
+    run.world.kill(run.members[away as usize - 1].machine);
+    // The next one has yet to miss it.
+    while [-1, away].contains(&run.active_for(away % 3 + 1)) {}
+    let active = run.active_for(away % 3 + 1);
+    let lives = 6 - active - away;
+    for (voter_id, expected) in [(lives, ErrorCode::InvalidRequest), (away, ErrorCode::None)] {
+        let asked = RemoveRaftVoterRequest { cluster_id: None, voter_id, ..Default::default() };
+        let mut peer = run.controller_of(active);
+        let told: RemoveRaftVoterResponse =
+            run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
+        assert_eq!(ErrorCode::from_code(told.error_code), expected);
+    }
+}
+
+#[test]
+fn a_client_does_not_hear_that_another_controller_is_active_now() {
+    let mut run = Run::new(0, true);
+    // Nobody is fenced meanwhile.
+    run.settings = vec![("broker.session.timeout.ms", "9000".to_owned())];
+    let mut run = calmed(run);
+    let active = run.active_for(1);
+    let here = run.members[active as usize - 1].machine;
+    for there in run.members.iter().map(|member| member.machine).filter(|there| *there != here) {
+        run.world.cut_link(here, there, true);
+    }
+    let create = async move |_| {
+        let at = format!("{}:9092", address_of(active));
+        let mut connection = Connection::open(&at, &Settings::plaintext("operator")).await.unwrap();
+        let name = "late".to_owned();
+        let topic = CreatableTopic { name, replication_factor: Some(1), ..Default::default() };
+        let asked = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        connection.ask::<_, CreateTopicsResponse>(&asked).await.unwrap().topics[0].error_code
+    };
+    let told = run.visit_while(create, |run| {
+        run.world.run_for(Duration::from_secs(1));
+        run.heal(active as usize - 1);
+    });
+    assert_eq!(ErrorCode::from_code(told), ErrorCode::None);
+}
+
+#[test]
+fn a_controller_with_the_directory_of_another_cluster_says_so() {
+    let mut run = calmed(Run::new(0, true));
+    run.world.kill(run.members[0].machine);
+    ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
+    for servers in [all_at(1, PORT), all_at(3, PORT)] {
+        assert_eq!(run.members[0].ended.take(), None);
+        run.world.kill(run.members[0].machine);
+        run.settings = vec![("controller.quorum.bootstrap.servers", servers)];
+        run.start(1);
+        run.world.run_for(Duration::from_secs(15));
+    }
+    let why = run.members[0].ended.take().expect("it ends").unwrap_err();
+    assert!(why.contains("/metadata is of cluster"), "{why}");
+}
+
+#[test]
+fn controllers_that_name_different_others_begin_one_cluster_at_most() {
+    let mut run = Run::new(0, true);
+    for (node, named) in [(1, [1, 3]), (2, [2, 3]), (3, [2, 3])] {
+        let servers = named.map(|id| format!("{}:{PORT}", address_of(id))).join(",");
+        run.settings = vec![("controller.quorum.bootstrap.servers", servers)];
+        run.start(node);
+        run.world.run_for(Duration::from_millis(1_050));
+    }
+    run.world.run_for(Duration::from_secs(2));
+    let cluster_of = |member: &Member| {
+        member.kept().lines().find(|line| line.contains("cluster_id")).unwrap().to_owned()
+    };
+    let clusters: Vec<String> = run.members.iter().map(cluster_of).collect();
+    assert!(
+        clusters.iter().all(|one| *one == clusters[0] && !one.contains(r#""""#)),
+        "{clusters:?}"
+    );
+}
+
+#[test]
+fn the_active_controller_tells_the_levels_of_features() {
+    let mut run = calmed(Run::new(0, true));
+    let active = run.active_for(1);
+    let mut peer = run.controller_of(active);
+    let told: ApiVersionsResponse =
+        run.visit(async move |_| peer.ask(&ApiVersionsRequest::default(), 4).await.unwrap());
+    let is_told = |name| told.features.iter().any(|one| one.name == name);
+    assert!(is_told("metadata.version") && is_told("kraft.version"));
 }

@@ -1,0 +1,104 @@
+//! What other brokers and operators need of a member when things are not well, played step by step on whole brokers.
+
+use super::scenes::{WIDE, calm, calmed, commit_by_hand};
+use super::*;
+use crate::peer::{batch_of, one_record};
+use model::{ErrorCode, Producer, ProducerId};
+use runtime::simulated::{Fault, Verb};
+use wire::messages::*;
+
+#[test]
+fn a_replica_catches_up_over_a_slow_link() {
+    let mut run = calm();
+    let slow = Link { bytes_per_ms: 100, ..Link::default() };
+    run.world.set_link(run.members[0].machine, run.members[1].machine, slow);
+    let (batch, began) = (batch_of(&[7; 700_000], None), run.world.now());
+    run.visit(async move |mut leaders| leaders.produce(WIDE, 0, 1, &batch).await.unwrap());
+    run.until_whole_for(Duration::from_millis(600));
+    assert!(run.world.now() > began + Duration::from_secs(7), "longer than any silence may be");
+}
+
+#[test]
+fn others_lead_a_partition_whose_replica_fails_alone() {
+    const EACCES: i32 = 13;
+    let mut run = calm();
+    let path = format!("{}-0", TopicId::from_random([1; 16]));
+    let fault = Fault { verb: Verb::Open, path, after: 0, times: u64::MAX, errno: EACCES };
+    run.model().set(WIDE, "segment.bytes", "1024");
+    run.world.run_for(Duration::from_millis(50));
+    run.members[0].disk.add_fault(fault);
+    // Until its next file cannot be made.
+    run.visit(
+        async |mut leaders| {
+            while leaders.produce(WIDE, 0, -1, &one_record(0)).await.is_some() {}
+        },
+    );
+    run.wait("another leader", |run| run.model().leader_of(WIDE, 0) == Some(BrokerId(2)));
+    run.world.run_for(Duration::from_millis(50));
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await.unwrap());
+    let before = run.read_all();
+    run.restart_with(1, |disk| _ = disk.clear_faults());
+    while run.model().leader_of(WIDE, 0) != Some(BrokerId(1)) {
+        run.elect_others();
+    }
+    assert_eq!(run.read_all(), before);
+}
+
+#[test]
+fn a_marker_that_too_few_could_have_is_refused_at_once() {
+    let mut run = calm();
+    (1..3).for_each(|number| run.world.kill(run.members[number].machine));
+    run.world.run_for(Duration::from_secs(1));
+    let producer = Producer { id: ProducerId(7), epoch: 0 };
+    let told = run.visit(async move |mut leaders| {
+        while leaders.of(WIDE, 0).await.is_none() {}
+        commit_by_hand(&mut leaders, producer, 0, 0).await
+    });
+    assert_eq!(told, ErrorCode::NotEnoughReplicas);
+}
+
+#[test]
+fn operators_are_told_who_is_away_and_who_may_lead() {
+    let mut run = calmed(Run::new(0, true));
+    run.make(("strict", 1, 3, 3), TopicSettings::new());
+    run.until_done();
+    run.world.kill(run.members[2].machine);
+    run.world.run_for(Duration::from_secs(2));
+    let mut peer = run.peer_of(1);
+    let asked =
+        DescribeTopicPartitionsRequest { response_partition_limit: 99, ..Default::default() };
+    let told: DescribeTopicPartitionsResponse =
+        run.visit(async move |_| peer.ask(&asked, 0).await.unwrap());
+    let strict = told.topics.iter().find(|one| one.name.as_deref() == Some("strict")).unwrap();
+    assert_eq!(strict.partitions[0].offline_replicas, [3]);
+    assert_eq!(strict.partitions[0].eligible_leader_replicas, Some(vec![3]));
+}
+
+#[test]
+fn what_is_set_on_all_brokers_is_told_of_them_and_of_their_topics() {
+    const TOPIC: i8 = 2;
+    const BROKER: i8 = 4;
+    const OF_ALL_BROKERS: i8 = 3;
+    let mut run = calmed(Run::new(0, true));
+    let mut peer = run.peer_of(1);
+    let told: DescribeConfigsResponse = run.visit(async move |_| {
+        let mut set = IncrementalAlterConfigsRequest::default();
+        set.resources.push(Default::default());
+        set.resources[0].resource_type = BROKER;
+        set.resources[0].configs.push(Default::default());
+        let one = &mut set.resources[0].configs[0];
+        (one.name, one.value) = ("log.retention.ms".to_owned(), Some("123456789".to_owned()));
+        peer.ask::<_, IncrementalAlterConfigsResponse>(&set, 1).await.unwrap();
+        let of = |(resource_type, name, key): (i8, &str, &str)| DescribeConfigsResource {
+            resource_type,
+            resource_name: name.to_owned(),
+            configuration_keys: Some(vec![key.to_owned()]),
+        };
+        let resources = [(TOPIC, WIDE, "retention.ms"), (BROKER, "", "log.retention.ms")].map(of);
+        let asked = DescribeConfigsRequest { resources: resources.into(), ..Default::default() };
+        peer.ask(&asked, 4).await.unwrap()
+    });
+    let entries = told.results.iter().flat_map(|result| &result.configs);
+    let entries: Vec<_> = entries.map(|one| (one.value.as_deref(), one.config_source)).collect();
+    assert_eq!(entries, [(Some("123456789"), OF_ALL_BROKERS); 2]);
+}
