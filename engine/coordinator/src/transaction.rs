@@ -130,6 +130,10 @@ impl Transaction {
         fresh: ProducerId,
         unix_ms: i64,
     ) {
+        if self.state != TransactionState::Ongoing {
+            // Nothing was begun. Apache Kafka's coordinator completes no ending that has no start.
+            self.started_ms = Some(unix_ms);
+        }
         self.state =
             if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         (self.deadline, self.updated_ms) = (None, unix_ms);

@@ -133,6 +133,16 @@ mod tests {
     }
 
     #[test]
+    fn an_abort_of_nothing_has_a_start() {
+        let mut nothing = Transaction::new(transaction().producer, 60_000, 5);
+        let mut begun = transaction();
+        for one in [&mut nothing, &mut begun] {
+            one.prepare(false, true, true, ProducerId(8), 77);
+        }
+        assert_eq!([nothing.started_ms, begun.started_ms], [Some(77), transaction().started_ms]);
+    }
+
+    #[test]
     fn records_read_back_as_written() {
         let mut one = transaction();
         let record = transaction_record("t", Some(&one));

@@ -262,3 +262,24 @@ fn members_want_no_more_than_a_group_may_hold() {
     let told = ["a", "b", "c"].map(|id| room.beat(id, 0, Some(&names)).error_code);
     assert_eq!(told, [0, 0, ErrorCode::GroupMaxSizeReached.code()]);
 }
+
+#[test]
+fn a_partition_that_came_later_is_owed_its_state_until_that_is_begun() {
+    let mut room = Room::new();
+    let owed = |room: &Room| room.coordinator.share_states_owed("g", &room.topics);
+    let epoch = room.beat("a", 0, Some(&["u"])).member_epoch;
+    assert!(owed(&room).is_empty());
+    room.topics.insert("u".to_owned(), topic(2, 2));
+    room.coordinator.on_topics(&room.topics);
+    room.beat("a", epoch, None);
+    room.restart();
+    let later = owed(&room);
+    assert_eq!(
+        later.iter().map(|(key, start)| (key.partition, *start)).collect::<Vec<_>>(),
+        [(1, 0)]
+    );
+    room.coordinator.on_share_states_begun("g", &later);
+    room.log.extend(room.coordinator.take_effects().records);
+    room.restart();
+    assert!(owed(&room).is_empty(), "another coordinator would begin it anew");
+}

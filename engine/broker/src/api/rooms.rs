@@ -334,12 +334,26 @@ impl Groups<'_> {
                 let new = log.run(&shard, |here: Here<'_>, groups, _| {
                     groups.share_states_to_begin(&asked, &here.topics())
                 });
-                share_coordinator::begin_all(&shard, new.await?).await?;
+                share_coordinator::begin_all(&shard, new.await?, false).await?;
             }
             let beat = |here: Here<'_>, groups: &mut GroupCoordinator, now| {
-                groups.share_heartbeat(now, &asked, &client, &here.topics())
+                let answer = groups.share_heartbeat(now, &asked, &client, &here.topics());
+                let owed = turn
+                    .as_ref()
+                    .map(|_| groups.share_states_owed(&asked.group_id, &here.topics()));
+                (answer, owed.unwrap_or_default())
             };
-            log.run(&shard, beat).await
+            let (answer, owed) = log.run(&shard, beat).await?;
+            // What fails here is tried again with the next heartbeat.
+            if !owed.is_empty()
+                && share_coordinator::begin_all(&shard, owed.clone(), true).await.is_ok()
+            {
+                let note = |_: Here<'_>, groups: &mut GroupCoordinator, _| {
+                    groups.on_share_states_begun(&asked.group_id, &owed);
+                };
+                log.run(&shard, note).await?;
+            }
+            Ok(answer)
         })
         .await
     }

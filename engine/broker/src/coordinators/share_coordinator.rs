@@ -149,13 +149,14 @@ pub(crate) async fn begin_at(
     patiently(shard, key, local, there).await
 }
 
-/// Begins states, each at an offset, many at a time.
+/// Begins states, each at an offset, many at a time. `keeps`: one that has begun somewhere stays.
 ///
 /// # Errors
 /// Not all of them are begun.
 pub(crate) async fn begin_all(
     shard: &Rc<Shard>,
     new: Vec<(SharePartitionKey, i64)>,
+    keeps: bool,
 ) -> Result<(), ErrorCode> {
     let at_a_time = new.len().min(AT_A_TIME);
     let (queue, failure) = (RefCell::new(new), Cell::new(None));
@@ -163,7 +164,14 @@ pub(crate) async fn begin_all(
         while failure.get().is_none() {
             let next = queue.borrow_mut().pop();
             let Some((key, start_offset)) = next else { break };
-            if let Err(error) = begin_at(shard, &key, start_offset).await {
+            let begun = async {
+                let known = if keeps { summary(shard, &key).await? } else { None };
+                match known.is_some_and(|known| known.start_offset >= 0) {
+                    true => Ok(()),
+                    false => begin_at(shard, &key, start_offset).await,
+                }
+            };
+            if let Err(error) = begun.await {
                 failure.set(Some(error));
             }
         }

@@ -181,6 +181,44 @@ impl GroupCoordinator {
         new
     }
 
+    /// Partitions of which the log says that their states are yet to be begun, each with where, as `share_states_to_begin`.
+    /// Apache Kafka's coordinator would begin them anew, whatever the group has done there since.
+    #[must_use]
+    pub fn share_states_owed(
+        &self,
+        id: &str,
+        topics: &dyn Topics,
+    ) -> Vec<(SharePartitionKey, i64)> {
+        let Some(Kind::Share(group)) = self.groups.get(id).map(|group| &group.kind) else {
+            return Vec::new();
+        };
+        let mut owed = Vec::new();
+        for (topic, (_, added)) in &group.with_state.added {
+            let has_grown = group.with_state.all[topic].1.len() > added.len();
+            let key =
+                |&partition| SharePartitionKey { group: id.to_owned(), topic: *topic, partition };
+            let there = added.iter().filter(|_| topics.name_of(*topic).is_some());
+            owed.extend(there.map(|index| (key(index), if has_grown { 0 } else { -1 })));
+        }
+        owed
+    }
+
+    /// These of `share_states_owed` are begun.
+    pub fn on_share_states_begun(&mut self, id: &str, begun: &[(SharePartitionKey, i64)]) {
+        let Some(Kind::Share(group)) = self.groups.get_mut(id).map(|group| &mut group.kind) else {
+            return;
+        };
+        for (key, _) in begun {
+            group
+                .with_state
+                .added
+                .entry(key.topic)
+                .and_modify(|(_, added)| _ = added.remove(&key.partition));
+        }
+        group.with_state.added.retain(|_, (_, added)| !added.is_empty());
+        self.effects.records.push(records::with_state(id, &group.with_state));
+    }
+
     /// Makes sure that there is this share group, which may have no members.
     ///
     /// # Errors
