@@ -88,4 +88,12 @@ pub(crate) fn tell_left(left: &LeftTails) {
     if left.bytes() > 0 {
         info!("the last process left {} bytes in memory", left.bytes());
     }
+    if let Some((path, why)) = left.unusable.first() {
+        info!(
+            "{} files of brokers' memory are passed over, as {}: {why}; if a kill of this broker left one, its newest \
+             acks=1 records are in there",
+            left.unusable.len(),
+            path.display()
+        );
+    }
 }

@@ -32,6 +32,8 @@ const VERSION: u32 = 1;
 pub const NAME: &str = "weir-tail-";
 const BOOT_ID_BYTES: usize = 36;
 const OWNER_AT: usize = 56;
+/// When another process first found it left, in seconds of Unix time; 0: none has.
+const FOUND_AT: usize = HEAD_BYTES - 4;
 
 /// What is told of a chunk.
 #[repr(C)]
@@ -391,8 +393,22 @@ pub(crate) fn give_units_back(
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// The chunks of such a file of which something is told.
-pub(crate) fn chunks_of(file: &File, units: usize) -> io::Result<Vec<LeftChunk>> {
+/// When such a file was first found without its process: `now_s`, if that is now.
+pub(crate) fn first_found_s(file: &File, now_s: u32) -> io::Result<u32> {
+    let mut noted = [0; 4];
+    file.read_exact_at(&mut noted, FOUND_AT as u64)?;
+    match u32::from_be_bytes(noted) {
+        0 => file.write_all_at(&now_s.to_be_bytes(), FOUND_AT as u64).map(|()| now_s),
+        noted => Ok(noted),
+    }
+}
+
+/// The chunks of such a file of which something is told, with a label that `is_label`: no size beside another one is believed.
+pub(crate) fn chunks_of(
+    file: &File,
+    units: usize,
+    is_label: impl Fn(&[u8; LABEL_BYTES]) -> bool,
+) -> io::Result<Vec<LeftChunk>> {
     let mut labels = vec![0; units * Told::SIZE];
     file.read_exact_at(&mut labels, HEAD_BYTES as u64)?;
     let Shape { units_at, .. } = Shape::of(units);
@@ -400,10 +416,10 @@ pub(crate) fn chunks_of(file: &File, units: usize) -> io::Result<Vec<LeftChunk>>
     for (unit, told) in labels.chunks_exact(Told::SIZE).enumerate() {
         let len = u32::from_be_bytes(told[..4].try_into().expect("4 bytes")) as usize;
         let len = len.min((units - unit) * UNIT_BYTES);
-        if len > 0 {
+        let label = told[4..].try_into().expect("the rest of it");
+        if len > 0 && is_label(&label) {
             let mut bytes = vec![0; len];
             file.read_exact_at(&mut bytes, (units_at + unit * UNIT_BYTES) as u64)?;
-            let label = told[4..].try_into().expect("the rest of it");
             chunks.push(LeftChunk { unit, label, bytes: bytes.into() });
         }
     }

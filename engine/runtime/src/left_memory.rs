@@ -1,13 +1,13 @@
 //! What a process that was killed left in memory that outlives it.
 #![allow(clippy::disallowed_methods)]
 
-use crate::lasting::{self, Head, LastingMemory, LeftChunk, NAME};
+use crate::lasting::{self, Head, LABEL_BYTES, LastingMemory, LeftChunk, NAME};
 use crate::thread_core::with_twin;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// What cannot be read, as a newer version's, is removed after so long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -22,9 +22,14 @@ const LET_GO_WITHIN: Duration = Duration::from_secs(1);
 pub fn make(dir: &Path, owner: &Path, bytes: usize) -> io::Result<Arc<LastingMemory>> {
     let path = dir.join(format!("{NAME}{:016x}", crate::random::seed()));
     let is_simulated = with_twin(|_| ()).is_some();
-    let memory = LastingMemory::create(path, owner, bytes, is_simulated)?;
+    let memory = LastingMemory::create(path, &whole(owner), bytes, is_simulated)?;
     with_twin(|twin| twin.keep_memory(&memory));
     Ok(memory)
+}
+
+/// A path as it holds for processes that work in another directory, too.
+fn whole(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 /// The memory of a process that was killed.
@@ -62,7 +67,7 @@ impl LeftMemory {
         let opened = names.into_iter().filter(is_ours).filter_map(|name| {
             let path = dir.join(name);
             let file = lasting::open_own(&path).ok()?;
-            if !is_left(&file, owner) {
+            if !is_left(&file, &whole(owner)) {
                 return None;
             }
             let is_old = age(&file) > FORGOTTEN_AFTER;
@@ -73,6 +78,24 @@ impl LeftMemory {
             read.ok()
         });
         opened.collect()
+    }
+
+    /// The files under `dir` that `find` passes over whatever they hold, each with why.
+    #[must_use]
+    pub fn unusable(dir: &Path) -> Vec<(PathBuf, io::Error)> {
+        let names = with_twin(|_| Vec::new()).or_else(|| crate::fs::list(dir).ok());
+        let names = names.into_iter().flatten().filter(|name| name.starts_with(NAME));
+        let why = |path: PathBuf| {
+            let read = lasting::open_own(&path).and_then(|file| Self::read(path.clone(), file));
+            read.err().filter(|why| why.kind() != io::ErrorKind::NotFound).map(|why| (path, why))
+        };
+        names.map(|name| dir.join(name)).filter_map(why).collect()
+    }
+
+    /// Whether its owner has their data there.
+    #[must_use]
+    pub fn is_of(&self, owner: &Path) -> bool {
+        self.owner == whole(owner)
     }
 
     /// What is in a file, also of a process that lives.
@@ -89,14 +112,19 @@ impl LeftMemory {
         Ok(Self { path, owner, source: LeftSource::File { file, units } })
     }
 
-    /// Its chunks of which something is told; any bytes are allowed in the labels.
+    /// Its chunks of which something is told, if their label `is_label`: any bytes may be in its place.
     ///
     /// # Errors
     /// As read(2).
-    pub fn chunks(&self) -> io::Result<Vec<LeftChunk>> {
+    pub fn chunks(
+        &self,
+        is_label: impl Fn(&[u8; LABEL_BYTES]) -> bool,
+    ) -> io::Result<Vec<LeftChunk>> {
         match &self.source {
-            LeftSource::Simulated(memory) => Ok(memory.chunks()),
-            LeftSource::File { file, units } => lasting::chunks_of(file, *units),
+            LeftSource::Simulated(memory) => {
+                Ok(memory.chunks().into_iter().filter(|chunk| is_label(&chunk.label)).collect())
+            }
+            LeftSource::File { file, units } => lasting::chunks_of(file, *units, is_label),
         }
     }
 
@@ -114,13 +142,14 @@ impl LeftMemory {
         }
     }
 
-    /// How long ago it was made, about.
+    /// How long ago this was first asked, by any process. The file's own time is that of its owner's start: what is written
+    /// to a mapping does not move it.
     #[must_use]
-    pub fn age(&self) -> Duration {
-        match &self.source {
-            LeftSource::File { file, .. } => age(file),
-            LeftSource::Simulated(_) => Duration::ZERO,
-        }
+    pub fn left_for(&self) -> Duration {
+        let LeftSource::File { file, .. } = &self.source else { return Duration::ZERO };
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as u32;
+        let found_s = lasting::first_found_s(file, now_s).unwrap_or(now_s);
+        Duration::from_secs(now_s.saturating_sub(found_s).into())
     }
 
     /// Gives back all memory but that of these, which are all chunks of which something is told.
@@ -178,7 +207,7 @@ mod tests {
     use super::*;
     use crate::buffer::{ChunkPool, ChunkWriter};
     use crate::fs::TemporaryDir;
-    use crate::lasting::{LABEL_BYTES, UNIT_BYTES};
+    use crate::lasting::UNIT_BYTES;
     use std::os::unix::fs::{FileExt, MetadataExt};
 
     const SHM: &str = "/dev/shm";
@@ -214,16 +243,22 @@ mod tests {
         assert_eq!(found.len(), 1, "its process lets go of it last");
         assert_eq!(found[0].path, path);
         assert_eq!(left(dir.path()).len(), 1, "another process that starts now looks at it, too");
-        let chunks = found[0].chunks().unwrap();
+        let chunks = found[0].chunks(|_| true).unwrap();
         assert_eq!((chunks.len(), &*chunks[0].bytes), (1, &b"told"[..]));
         assert_eq!(chunks[0].label, [7; LABEL_BYTES]);
+        assert!(found[0].chunks(|label| label[0] != 7).unwrap().is_empty());
+        let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
+        file.set_modified(UNIX_EPOCH).unwrap();
+        assert_eq!(found[0].left_for(), Duration::ZERO, "however long its process had lived");
+        file.write_all_at(&1u32.to_be_bytes(), 4092).unwrap();
+        assert!(found[0].left_for() > FORGOTTEN_AFTER);
         let blocks = || std::fs::metadata(&path).unwrap().blocks();
         let before = blocks();
         found[0].shrink(&chunks).unwrap();
         assert!(blocks() < before / 8, "{} of {before} blocks are left", blocks());
-        assert_eq!(&*found[0].chunks().unwrap()[0].bytes, &b"told"[..]);
+        assert_eq!(&*found[0].chunks(|_| true).unwrap()[0].bytes, &b"told"[..]);
         found[0].forget(&chunks[0]).unwrap();
-        assert!(found[0].chunks().unwrap().is_empty());
+        assert!(found[0].chunks(|_| true).unwrap().is_empty());
         found[0].remove().unwrap();
         drop(found);
         assert!(left(dir.path()).is_empty());
@@ -263,6 +298,10 @@ mod tests {
             drop(file);
             assert!(LeftMemory::open(&path).is_err(), "{at}");
             assert!(left(dir.path()).is_empty(), "{at}");
+            assert!(
+                LeftMemory::unusable(Path::new(SHM)).iter().any(|(one, _)| *one == path),
+                "{at}"
+            );
             std::fs::remove_file(path).unwrap();
         }
     }

@@ -244,7 +244,7 @@ impl EmbeddedCluster {
             // It says where it keeps some.
             let told = std::fs::read_to_string(path.join("memory")).unwrap_or_default();
             let left = LeftMemory::find(Path::new(&told), path).into_iter();
-            left.filter(|memory| memory.owner == *path).for_each(|memory| {
+            left.filter(|memory| memory.is_of(path)).for_each(|memory| {
                 let _ = memory.remove();
             });
         }

@@ -226,7 +226,15 @@ impl DataDir {
     fn foreign_file(path: &Path) -> Option<String> {
         let names = fs::list(path).ok()?;
         let is_ours = |name: &str| {
-            let own = ["partitions", "journal", "deleted", "quarantine", "lock", "memory"];
+            let own = [
+                "partitions",
+                "journal",
+                "deleted",
+                "quarantine",
+                "lock",
+                "memory",
+                "memory-before",
+            ];
             own.contains(&name)
                 || ["superblock.", "catalog.", "reserve"].iter().any(|own| name.starts_with(own))
         };

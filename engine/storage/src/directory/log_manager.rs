@@ -390,7 +390,8 @@ impl LogManager {
         }
         if let Some(left) = &*self.left.borrow() {
             // What cannot be forgotten is found again, and follows on nothing.
-            opened.iter().for_each(|opened| drop(left.forget(opened.id)));
+            let synced = opened.iter().filter(|one| !one.log.home().health().is_offline());
+            synced.for_each(|opened| drop(left.forget(opened.id)));
         }
         hold(false);
         opened

@@ -18,6 +18,8 @@ use std::time::Duration;
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// In a data directory: where the broker has such memory. The next start may have other settings.
 const WHERE_FILE: &str = "memory";
+/// Where it had it before: the start with other settings may have failed before it took that over.
+const WHERE_BEFORE_FILE: &str = "memory-before";
 /// Behind it stands its checksum.
 const CRC_AT: usize = 48;
 
@@ -40,6 +42,11 @@ pub(crate) fn label(
     label
 }
 
+/// Whether these bytes are a slab's label.
+pub(crate) fn is_label(label: &[u8; LABEL_BYTES]) -> bool {
+    label[CRC_AT..CRC_AT + 4] == crc32c::checksum(&label[..CRC_AT]).to_be_bytes()
+}
+
 /// Bytes that a segment may lack.
 #[derive(Clone)]
 pub struct KeptSlab {
@@ -55,8 +62,7 @@ impl KeptSlab {
     /// Reads a label; any bytes are allowed.
     pub(crate) fn of(chunk: &LeftChunk) -> Option<(TopicId, TopicPartition, Self)> {
         let label = &chunk.label;
-        let crc = u32::from_be_bytes(label[CRC_AT..CRC_AT + 4].try_into().expect("4 bytes"));
-        if crc != crc32c::checksum(&label[..CRC_AT]) {
+        if !is_label(label) {
             return None;
         }
         let id = |at: usize| TopicId(label[at..at + 16].try_into().expect("16 bytes"));
@@ -114,6 +120,8 @@ pub struct LeftTails {
     held: Vec<usize>,
     /// Chunks by partition, each with the number of its memory.
     slabs: BTreeMap<TopicPartition, Vec<(usize, LeftChunk, KeptSlab)>>,
+    /// Files of such memory that were passed over, whosever they are, and why.
+    pub unusable: Vec<(PathBuf, std::io::Error)>,
 }
 
 impl LeftTails {
@@ -122,13 +130,17 @@ impl LeftTails {
     pub async fn find(data: &[(PathBuf, TopicId)], memory_dir: Option<&Path>) -> Self {
         let mut dirs: BTreeSet<PathBuf> = memory_dir.into_iter().map(Path::to_owned).collect();
         for (dir, _) in data {
-            let told = runtime::fs::read(&dir.join(WHERE_FILE)).await.unwrap_or_default();
-            dirs.insert(PathBuf::from(OsStr::from_bytes(&told)));
+            for name in [WHERE_FILE, WHERE_BEFORE_FILE] {
+                let told = runtime::fs::read(&dir.join(name)).await.unwrap_or_default();
+                dirs.insert(PathBuf::from(OsStr::from_bytes(&told)));
+            }
         }
         assert!(!data.is_empty(), "a broker has a data directory");
         let ids: Vec<_> = data.iter().map(|(_, id)| *id).collect();
         let owner = &data[0].0;
-        Self::among(dirs.iter().flat_map(|dir| LeftMemory::find(dir, owner)), &ids, owner)
+        let found = dirs.iter().flat_map(|dir| LeftMemory::find(dir, owner));
+        let left = Self::among(found, &ids, owner);
+        Self { unusable: dirs.iter().flat_map(|dir| LeftMemory::unusable(dir)).collect(), ..left }
     }
 
     /// Has the next start look under `memory_dir`, whatever its settings: before anything is kept there.
@@ -138,8 +150,10 @@ impl LeftTails {
     pub async fn tell_next(data: &Path, memory_dir: &Path) -> std::io::Result<()> {
         assert!(!memory_dir.as_os_str().is_empty(), "it is somewhere");
         let (path, told) = (data.join(WHERE_FILE), memory_dir.as_os_str().as_bytes());
-        if runtime::fs::read(&path).await.is_ok_and(|known| known == told) {
-            return Ok(());
+        match runtime::fs::read(&path).await {
+            Ok(known) if known == told => return Ok(()),
+            Ok(known) => runtime::fs::replace(&data.join(WHERE_BEFORE_FILE), &known).await?,
+            Err(_) => {}
         }
         runtime::fs::replace(&path, told).await
     }
@@ -147,17 +161,16 @@ impl LeftTails {
     fn among(memories: impl Iterator<Item = LeftMemory>, ids: &[TopicId], owner: &Path) -> Self {
         let mut left = Self::default();
         for memory in memories {
-            let Ok(chunks) = memory.chunks() else { continue };
-            let is_abandoned =
-                memory.age() > ABANDONED_AFTER && runtime::fs::list(&memory.owner).is_err();
-            if chunks.is_empty() || is_abandoned {
+            let Ok(chunks) = memory.chunks(is_label) else { continue };
+            let is_old = memory.left_for() > ABANDONED_AFTER;
+            if chunks.is_empty() {
                 let _ = memory.remove();
                 continue;
             }
             // It may lie there for long.
             let _ = memory.shrink(&chunks);
             let number = left.memories.len();
-            let (mut is_ours, mut is_others) = (memory.owner == owner, false);
+            let (mut is_ours, mut is_others) = (memory.is_of(owner), false);
             for chunk in chunks {
                 let Some((directory, partition, slab)) = KeptSlab::of(&chunk) else { continue };
                 if ids.contains(&directory) {
@@ -168,9 +181,10 @@ impl LeftTails {
                 }
             }
             if is_ours {
-                let is_held = is_others && memory.age() <= ABANDONED_AFTER;
-                left.held.extend(is_held.then_some(number));
+                left.held.extend((is_others && !is_old).then_some(number));
                 left.memories.push(memory);
+            } else if is_old && runtime::fs::list(&memory.owner).is_err() {
+                let _ = memory.remove();
             }
         }
         left
@@ -256,7 +270,12 @@ mod tests {
                 cache.leave(&slab);
             }
             let dirs = [(data.to_owned(), TopicId::default())];
-            let found = async || LeftTails::find(&dirs, Some(memory)).await;
+            runtime::fs::create_dir_all(data).unwrap();
+            // The second start ended before it took anything over.
+            for dir in [memory, Path::new("/elsewhere")] {
+                LeftTails::tell_next(data, dir).await.unwrap();
+            }
+            let found = async || LeftTails::find(&dirs, None).await;
             found().await.forget_all_but(|needed| needed == id(1)).unwrap();
             let left = found().await;
             assert_eq!([0, 1].map(|number| left.of(id(number)).len()), [0, 1]);

@@ -243,8 +243,12 @@ mod tests {
         let body = async {
             let dir = Path::new("/memory");
             let cache = TailCache::lasting(0, dir, Path::new("/d")).unwrap();
-            let left =
-                || left_memory::LeftMemory::find(dir, Path::new("/d"))[0].chunks().unwrap().len();
+            let left = || {
+                left_memory::LeftMemory::find(dir, Path::new("/d"))[0]
+                    .chunks(|_| true)
+                    .unwrap()
+                    .len()
+            };
             let told = || {
                 let mut slab = cache.take_as(&ChunkWriter::with_capacity(SLAB_BYTES));
                 slab.append(b"records");

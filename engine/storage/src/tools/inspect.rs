@@ -8,7 +8,7 @@ use crate::journal::known::KnownJournal;
 use crate::journal::replay::scan;
 use crate::log::index::SegmentIndex;
 use crate::log::leader_epochs::LeaderEpochs;
-use crate::log::left_tails::KeptSlab;
+use crate::log::left_tails::{KeptSlab, is_label};
 use crate::log::recovery::{Walk, Walked, walk};
 use crate::log::retain::decode_start;
 use crate::log::segment_files::parse_stem;
@@ -338,8 +338,20 @@ fn epochs(bytes: &[u8], out: &mut Inspected) {
 }
 
 fn kept(path: &Path, details: bool, out: &mut Inspected) -> Result<(), StorageError> {
-    let read = LeftMemory::open(path).and_then(|memory| Ok((memory.chunks()?, memory.owner)));
+    let damaged = std::cell::Cell::new(0);
+    let is_whole = |label: &_| {
+        damaged.set(damaged.get() + usize::from(!is_label(label)));
+        is_label(label)
+    };
+    let read =
+        LeftMemory::open(path).and_then(|memory| Ok((memory.chunks(is_whole)?, memory.owner)));
     let (chunks, owner) = read.map_err(|error| StorageError::of(path, "read", &error))?;
+    if damaged.get() > 0 {
+        out.damage.push(format!(
+            "the places of {} slabs are damaged; a start passes them over",
+            damaged.get()
+        ));
+    }
     let slabs: Vec<_> = chunks.iter().filter_map(KeptSlab::of).collect();
     let bytes: usize = slabs.iter().map(|(.., slab)| slab.bytes.len()).sum();
     say!(out, "newest records of the broker at {}", owner.display());
