@@ -86,7 +86,8 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Execute { plan, undo, throttle } => {
             let done = execute(cluster, &read(&plan)?, undo.as_deref(), throttle).await?;
             print(&format!(
-                "{done} partitions are on their way; see `weir cluster reassign verify`\n"
+                "{done} partitions are on their way; see `weir cluster reassign verify {}`\n",
+                plan.display()
             ));
             Ok(())
         }
@@ -165,7 +166,20 @@ pub(super) async fn work_out(
     }
     let all = all_partitions(cluster, topics).await?;
     let moving = ongoing(cluster).await?;
-    let placed = all.iter().map(|(id, one)| Placed {
+    // A shadow is no copy that counts, and its move stays open: its partitions stay as they are.
+    let is_fenced = |id: &i32| known.iter().any(|one| one.broker_id == *id && one.is_fenced);
+    let (waiting, all): (Vec<_>, Vec<_>) = all.iter().partition(|(id, _)| {
+        moving
+            .get(*id)
+            .is_some_and(|[_, coming, going]| going.is_empty() && coming.iter().any(is_fenced))
+    });
+    if !waiting.is_empty() {
+        tell(&format!(
+            "{} partitions are left out: they are being copied to a shadow, or to a broker that is away; cancel that to move them",
+            waiting.len()
+        ));
+    }
+    let placed = all.into_iter().map(|(id, one)| Placed {
         topic: id.0.clone(),
         partition: id.1,
         // What is on its way counts as there: it is not copied twice.
@@ -281,7 +295,11 @@ pub(super) async fn execute(
     }
     let moves =
         plan.iter().map(|one| ((one.topic.clone(), one.partition), Some(one.replicas.clone())));
-    alter(cluster, moves).await
+    let begun = alter(cluster, moves).await;
+    if begun.is_err() && rate.is_some() {
+        end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
+    }
+    begun
 }
 
 fn without(replicas: &[i32], others: &[i32]) -> Vec<i32> {
@@ -305,11 +323,28 @@ async fn ongoing(cluster: &mut Cluster) -> Result<BTreeMap<Partition, [Vec<i32>;
     Ok(found)
 }
 
-/// Waits until nothing is on its way.
-async fn until_arrived(cluster: &mut Cluster) -> Result<(), String> {
+/// Those of the moves that a plan is about; without one, all.
+fn of_plan<T>(moving: &BTreeMap<Partition, T>, plan: Option<&[Placed]>) -> Vec<Partition> {
+    let Some(plan) = plan else { return moving.keys().cloned().collect() };
+    let all = plan.iter().map(|one| (one.topic.clone(), one.partition));
+    all.filter(|id| moving.contains_key(id)).collect()
+}
+
+/// Ends the throttle of these topics, but for those of which something is still on its way.
+async fn end_throttle<'t>(
+    cluster: &mut Cluster,
+    topics: impl Iterator<Item = &'t String>,
+) -> Result<(), String> {
+    let mut topics: BTreeSet<String> = topics.cloned().collect();
+    ongoing(cluster).await?.keys().for_each(|(topic, _)| _ = topics.remove(topic));
+    throttle::end(cluster, &topics).await
+}
+
+/// Waits until nothing of a plan is on its way. Other moves may never end, as those to a shadow.
+async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
     let mut told = usize::MAX;
     loop {
-        let moving = ongoing(cluster).await?.len();
+        let moving = of_plan(&ongoing(cluster).await?, plan).len();
         if moving == 0 {
             return Ok(());
         }
@@ -323,8 +358,8 @@ async fn until_arrived(cluster: &mut Cluster) -> Result<(), String> {
 
 /// Waits until a plan that was begun is carried out, and ends its throttle.
 pub(super) async fn until_done(cluster: &mut Cluster, plan: &[Placed]) -> Result<(), String> {
-    until_arrived(cluster).await?;
-    throttle::end(cluster, &plan.iter().map(|one| one.topic.clone()).collect()).await?;
+    until_arrived(cluster, Some(plan)).await?;
+    end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
     let now = placed_now(cluster, plan, &BTreeMap::new()).await?;
     let differs =
         |one: &&Placed| now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas);
@@ -340,7 +375,7 @@ async fn verify(
     format: Format,
 ) -> Result<(), String> {
     if wait {
-        until_arrived(cluster).await?;
+        until_arrived(cluster, plan).await?;
     }
     let moving = ongoing(cluster).await?;
     let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "COMING", "GOING"]);
@@ -380,8 +415,8 @@ async fn verify(
         }
     }
     view.show(format);
-    if let Some(plan) = plan.filter(|_| moving.is_empty()) {
-        throttle::end(cluster, &plan.iter().map(|one| one.topic.clone()).collect()).await?;
+    if let Some(plan) = plan {
+        end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
     }
     all_fine(rest)
 }
@@ -410,16 +445,11 @@ async fn placed_now(
 }
 
 async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
-    let moving = ongoing(cluster).await?;
-    let is_meant = |(topic, partition): &Partition| {
-        plan.is_none_or(|plan| {
-            plan.iter().any(|one| one.topic == *topic && one.partition == *partition)
-        })
-    };
-    let topics = moving.keys().filter(|id| is_meant(id)).map(|(topic, _)| topic.clone()).collect();
-    let stops = moving.keys().filter(|id| is_meant(id)).map(|id| (id.clone(), None));
-    let done = alter(cluster, stops).await?;
-    throttle::end(cluster, &topics).await?;
+    let stops = of_plan(&ongoing(cluster).await?, plan);
+    let done = alter(cluster, stops.iter().map(|id| (id.clone(), None))).await?;
+    // Some of a plan may have arrived, or never have been begun.
+    let planned = plan.into_iter().flatten().map(|one| &one.topic);
+    end_throttle(cluster, stops.iter().map(|(topic, _)| topic).chain(planned)).await?;
     print(&format!("{done} partitions stay where they were\n"));
     Ok(())
 }
@@ -427,6 +457,15 @@ async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plan_is_not_about_the_moves_of_others() {
+        let moving = BTreeMap::from([0, 1].map(|partition| (("a".to_owned(), partition), ())));
+        let plan =
+            [1, 2].map(|partition| Placed { topic: "a".to_owned(), partition, replicas: vec![1] });
+        assert_eq!(of_plan(&moving, Some(&plan)), [("a".to_owned(), 1)]);
+        assert_eq!(of_plan(&moving, None).len(), 2);
+    }
 
     #[test]
     fn plans_are_read_as_they_are_written_and_wrong_ones_say_why() {

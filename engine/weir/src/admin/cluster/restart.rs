@@ -4,12 +4,17 @@ use super::known::{all_partitions, in_sync_min, lacks, needed, quorum, registere
 use crate::admin::offsets::Partition;
 use crate::admin::view::{Format, View, print};
 use client::Cluster;
+use model::ErrorCode;
 use model::TopicId;
 use runtime::timer;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica};
+use wire::ApiKey;
+use wire::messages::{
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribedQuorumPartition, MetadataPartition,
+    QuorumReplica,
+};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Who has had all of the controllers' log so lately is one to count on.
@@ -145,11 +150,22 @@ pub(super) async fn check(
         let controllers = quorum(cluster).await?;
         let voters = controllers.iter().flat_map(|quorum| &quorum.current_voters);
         let is_known = brokers.iter().map(|broker| broker.broker_id);
-        if !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
+        let is_unseen = controllers.is_none() && cluster.speaks(ApiKey::DescribeQuorum).await?;
+        if !is_unseen && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
             return Err(format!("there is no node {node}"));
         }
         let of_controllers = match &controllers {
             Some(first) => look_at_controllers(cluster, node, first).await?,
+            None if is_unseen => {
+                let told: DescribeQuorumResponse =
+                    cluster.ask(&DescribeQuorumRequest::of_metadata()).await?;
+                if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+                    return Err(
+                        "to see the controllers takes the right to describe the cluster".to_owned()
+                    );
+                }
+                vec![("controllers".to_owned(), "none of them says how they are".to_owned())]
+            }
             None => Vec::new(),
         };
         let all = all_partitions(cluster, Vec::new()).await?;
