@@ -526,6 +526,30 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
 }
 
 #[test]
+fn an_outage_of_some_partitions_shows_while_others_go_on() {
+    let _machine = MACHINE.write();
+    let dir = temporary();
+    let line = "--brokers 3 --replication-factor 1 --rate 500 --partitions 6 --duration 4s --warmup 500ms \
+                --fault pause@1s+1500ms --quiet";
+    let output = loadgen(&words(line), &dir);
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let json = result(&dir);
+    let [from, to] = [0, 1].map(|at| json["faults"][0]["outage_s"][at].as_f64().unwrap_or(0.0));
+    assert!(to - from >= 1.0, "{text}");
+}
+
+#[test]
+fn a_run_whose_fault_was_not_made_does_not_count() {
+    let _machine = MACHINE.write();
+    let dir = temporary();
+    let line =
+        "--rate 500 --partitions 1 --duration 1s --warmup 200ms --fault exec@200ms=false --quiet";
+    assert!(!loadgen(&words(line), &dir).status.success());
+    let invalid = result(&dir)["invalid"].to_string();
+    assert!(invalid.contains("fault exec"), "{invalid}");
+}
+
+#[test]
 fn an_overloaded_run_has_goodput_and_the_latency_of_what_arrived() {
     let _machine = MACHINE.write();
     let dir = temporary();

@@ -4,8 +4,10 @@
 use crate::connection::Connection;
 use crate::settings::Settings;
 use model::ErrorCode;
+use runtime::notify::Notify;
 use runtime::timer;
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
@@ -299,7 +301,8 @@ pub async fn open_any(servers: &str, settings: &Settings) -> Result<(Connection,
     Err(last)
 }
 
-/// Who leads each partition of these topics now, one after the other, as HOST:PORT.
+/// Who leads each partition of these topics now, one after the other, as HOST:PORT. Several of HOST:PORT[,...] are asked at
+/// once, and the latest epochs count: one that stands still says nothing, and one that is cut off how it was.
 ///
 /// # Errors
 /// Nobody answers, or one of them has no leader.
@@ -308,13 +311,52 @@ pub async fn leaders_of(
     settings: &Settings,
     topics: &[String],
 ) -> Result<Vec<String>, String> {
-    let (mut connection, _) = open_any(servers, settings).await?;
-    let mut leaders = Vec::new();
-    for topic in topics {
-        let view = describe(&mut connection, topic).await?;
-        leaders.extend(view.ok_or_else(|| format!("topic {topic} has no leader"))?.leaders);
+    const AT_ONCE: usize = 3;
+    /// After the first answer the others are waited for so long.
+    const LATER_BY: Duration = Duration::from_millis(50);
+    let mut seen = BTreeSet::from([""]);
+    let all: Vec<&str> = servers.split(',').map(str::trim).filter(|one| seen.insert(one)).collect();
+    let best = RefCell::new(Err(format!("{servers:?} names no broker, as HOST:PORT does")));
+    let told = Notify::default();
+    let ask = async |server: &&str| {
+        let found = led_as_told(server, settings, topics).await;
+        let mut best = best.borrow_mut();
+        if best
+            .as_ref()
+            .map_or(true, |(_, known)| found.as_ref().is_ok_and(|(_, epochs)| epochs > known))
+        {
+            *best = found;
+        }
+        told.notify();
+    };
+    for some in all.chunks(AT_ONCE) {
+        let enough = async {
+            told.until(|| best.borrow().is_ok().then_some(())).await;
+            timer::sleep(LATER_BY).await;
+        };
+        runtime::race(runtime::all(some.iter().map(&ask).collect()), enough).await;
+        if best.borrow().is_ok() {
+            break;
+        }
     }
-    Ok(leaders)
+    best.into_inner().map(|(leaders, _)| leaders)
+}
+
+/// The leaders as one broker tells them, and the sum of their epochs.
+async fn led_as_told(
+    server: &str,
+    settings: &Settings,
+    topics: &[String],
+) -> Result<(Vec<String>, i64), String> {
+    let mut connection = Connection::open(server, settings).await?;
+    let (mut leaders, mut epochs) = (Vec::new(), 0);
+    for topic in topics {
+        let found = describe_with_epochs(&mut connection, topic).await?;
+        let (view, its) = found.ok_or_else(|| format!("topic {topic} has no leader"))?;
+        leaders.extend(view.leaders);
+        epochs += its;
+    }
+    Ok((leaders, epochs))
 }
 
 /// The topic's partitions and leaders; `None` while it is unknown or a partition has no leader.
@@ -325,6 +367,14 @@ pub async fn describe(
     connection: &mut Connection,
     topic: &str,
 ) -> Result<Option<TopicView>, String> {
+    Ok(describe_with_epochs(connection, topic).await?.map(|(view, _)| view))
+}
+
+/// The same, with the sum of the leaders' epochs.
+async fn describe_with_epochs(
+    connection: &mut Connection,
+    topic: &str,
+) -> Result<Option<(TopicView, i64)>, String> {
     let asked = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
     let request = MetadataRequest {
         topics: Some(vec![asked]),
@@ -347,7 +397,8 @@ pub async fn describe(
     partitions.sort_by_key(|partition| partition.partition_index);
     let leaders: Option<Vec<_>> = partitions.iter().map(|p| address(p.leader_id)).collect();
     let leaders = leaders.filter(|leaders| found.error_code == 0 && !leaders.is_empty());
-    Ok(leaders.map(|leaders| TopicView { name: topic.to_owned(), leaders }))
+    let epochs = partitions.iter().filter_map(|one| one.leader_epoch).map(|one| i64::from(one.0));
+    Ok(leaders.map(|leaders| (TopicView { name: topic.to_owned(), leaders }, epochs.sum())))
 }
 
 /// Makes a topic and waits until every partition has a leader.

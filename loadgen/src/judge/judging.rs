@@ -14,7 +14,7 @@ use crate::run::target::Target;
 use crate::work::consumer::ConsumerOutcome;
 use crate::work::histogram::Latency;
 use crate::work::layout::Layout;
-use crate::work::producer::{ProducerOutcome, SlotNumbers};
+use crate::work::producer::{OUTAGE_MIN_S, ProducerOutcome, SlotNumbers};
 use crate::work::progress::Window;
 use crate::work::verifier::{Seen, joined, length, shared};
 use std::collections::BTreeMap;
@@ -27,8 +27,6 @@ const STOLEN_MAX: f64 = 0.02;
 const SHORT_S: f64 = 2.0;
 /// A fault's outage is over once acknowledgements are at this share of the plan again.
 const RECOVERED: f64 = 0.95;
-/// Acknowledgements are counted every 10 ms, and never come evenly: shorter gaps are none.
-const OUTAGE_MIN_S: f64 = 0.05;
 /// The generator's own p99 delay, as a share of the produce p99: from the first on it is told, from the second on nothing
 /// can be said of the cluster.
 const OWN_DELAY_TOLD: f64 = 0.1;
@@ -171,6 +169,12 @@ fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
     all
 }
 
+/// Whether a producer's retries excuse nothing: it is idempotent, and has given up no batch, after which it counts anew.
+fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
+    let has_failed = producer.sequences.iter().any(|numbers| !numbers.failed.is_empty());
+    args.is_idempotent() && !has_failed
+}
+
 /// What each group should have seen against what it saw.
 fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
     let args = found.args;
@@ -200,6 +204,7 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
         // Who begins at the end has not seen what was before.
         let partial = args.is_late(group) && args.auto_offset_reset == OffsetReset::Latest;
         for producer in &found.produced {
+            let is_exact = is_exact(args, producer);
             for (slot, numbers) in producer.sequences.iter().enumerate() {
                 let key = (group, slot, producer.number as u32);
                 let seen = consumed.seen.get(&key).unwrap_or(&empty);
@@ -207,9 +212,11 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
                 let (failed, unsure) = (joined(failed.clone()), joined(unsure.clone()));
                 // A copy that a retry made, and an order that it changed, are not the broker's.
                 let tried = joined(failed.iter().chain(&unsure).copied().collect());
-                by_retry += shared(&seen.repeated, &tried);
-                // Batches behind a repeated one may overtake it while several requests are in flight.
-                late_by_retry += if numbers.retries > 0 { length(&seen.late) } else { 0 };
+                if !is_exact {
+                    by_retry += shared(&seen.repeated, &tried);
+                    // Batches behind a repeated one may overtake it while several requests are in flight.
+                    late_by_retry += if numbers.retries > 0 { length(&seen.late) } else { 0 };
+                }
                 if partial || !verification.complete {
                     continue;
                 }
@@ -244,7 +251,7 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
     verification
 }
 
-/// The longest time without an acknowledgement after a fault, and when the rate was back. What comes after the measured
+/// The longest time without an acknowledgement after a fault, of any one partition or of all, and when the rate was back. What comes after the measured
 /// time is no outage: nothing is sent any more.
 fn outages(found: &mut Found<'_>) {
     let end = found.window.seconds();
@@ -271,6 +278,10 @@ fn outages(found: &mut Found<'_>) {
                 longest = Some((since, to.0));
             }
         }
+        let stalls = found.produced.iter().flat_map(|producer| &producer.stalls_s);
+        let stalls = stalls.filter(|(from, to)| *to > fault.began_s && *from < until);
+        let stalls = stalls.map(|(from, to)| (from.max(fault.began_s), to.min(end)));
+        let longest = stalls.chain(longest).max_by(|a, b| (a.1 - a.0).total_cmp(&(b.1 - b.0)));
         let longest = longest.filter(|(from, to)| to - from >= OUTAGE_MIN_S);
         fault.outage_s = longest;
         // Back to the plan: over half a second, as many acknowledged as planned, or nearly so.
@@ -485,6 +496,20 @@ fn unsettled(found: &Found<'_>, produced: &ProducerOutcome) -> Option<u64> {
         .then_some(produced.skipped + produced.acked_of_warmup)
 }
 
+/// A run says nothing of trouble that it has not had.
+fn faults_not_made(found: &Found<'_>) -> Vec<String> {
+    let why = |fault: &FaultFound| {
+        let is_late = fault.began_s > found.window.seconds();
+        let why = fault.error.as_deref().or(is_late.then_some("it came after the measured time"));
+        why.map(|why| format!("fault {}: {why}", fault.fault))
+    };
+    let left = found.args.fault.len() - found.faults.len();
+    let left = (left > 0 && found.cut.is_none()).then(|| {
+        format!("{left} faults were not made: the load was over before; give a longer --duration")
+    });
+    found.faults.iter().filter_map(why).chain(left).collect()
+}
+
 /// Why the run does not count, and what to keep in mind.
 fn doubts(
     found: &Found<'_>,
@@ -592,7 +617,7 @@ fn doubts(
     }
     if verification.repeated_by_retry + verification.reordered_by_retry > 0 {
         notes.push(format!(
-            "retries without idempotence stored {} records twice and {} out of order: not the broker's \
+            "retries that no idempotence covered stored {} records twice and {} out of order: not the broker's \
              fault",
             verification.repeated_by_retry, verification.reordered_by_retry
         ));
@@ -600,11 +625,7 @@ fn doubts(
     if args.acks == Acks::None {
         notes.push("acks=0: what was sent is not known to have arrived".to_owned());
     }
-    for fault in &found.faults {
-        if let Some(why) = &fault.error {
-            notes.push(format!("fault {}: {why}", fault.fault));
-        }
-    }
+    invalid.extend(faults_not_made(found));
     let missing = found.monitor.missing().chain(found.sampler.missing());
     notes.extend(missing.map(|why| format!("not complete: {why}")));
     (invalid, notes)

@@ -406,7 +406,7 @@ pub(crate) struct FaultFound {
     /// Seconds of the measured time.
     pub(crate) began_s: f64,
     pub(crate) ended_s: f64,
-    /// Longest time from then on without an acknowledgement, as (from, to) in seconds.
+    /// Longest time from then on in which a partition acknowledged nothing, as (from, to) in seconds.
     pub(crate) outage_s: Option<(f64, f64)>,
     /// Seconds from its begin until acknowledgements were at 95 % of the plan again.
     pub(crate) recovered_after_s: Option<f64>,

@@ -44,21 +44,34 @@ struct Cell {
     power_cut_lost: Option<u64>,
     power_cut_outage_s: Option<f64>,
     power_cut_verdict: Option<String>,
+    /// Of each of these runs: records that were lost, repeated, out of order or damaged; `None`: it has proved nothing.
+    wrong: Vec<Option<u64>>,
 }
 
 /// What befalls an embedded cluster in the middle of a run of its own.
 const FAULTS: [(&str, &str); 2] = [("killed", "kill"), ("power-cut", "power-cut")];
 
 impl Cell {
-    /// What was promised to survive must have: kill -9 all but memory, a power cut only the disk. acks=0 promises nothing, and
-    /// acks=1 nothing of `brokers` of which another one may lead then.
-    fn is_broken(&self, brokers: u32) -> bool {
+    /// What went wrong in each run whose records were promised to survive; `None` where that is not known. kill -9 is survived
+    /// by all but memory, a power cut only by the disk. acks=0 promises nothing, and acks=1 nothing of `brokers` of which
+    /// another one may lead then.
+    fn promised(&self, brokers: u32) -> impl Iterator<Item = Option<u64>> {
         let is_promised = self.acks == "all" || (self.acks == "1" && brokers == 1);
-        let survives_kill = is_promised && self.level != "memory";
-        let survives_power_cut = is_promised && self.level == "disk";
-        let lost = |lost: Option<u64>| lost.is_some_and(|lost| lost > 0);
-        (survives_kill && lost(self.killed_lost))
-            || (survives_power_cut && lost(self.power_cut_lost))
+        let survives = [self.level != "memory", self.level == "disk"];
+        let runs = self.wrong.iter().zip(survives);
+        runs.filter(move |(_, survives)| is_promised && *survives).map(|(wrong, _)| *wrong)
+    }
+}
+
+/// How the whole matrix ends.
+fn ending_of(cells: &[Cell], brokers: u32) -> Ending {
+    let all: Vec<Option<u64>> = cells.iter().flat_map(|cell| cell.promised(brokers)).collect();
+    if all.iter().flatten().any(|wrong| *wrong > 0) {
+        Ending::RecordsLostOrRepeated
+    } else if all.contains(&None) {
+        Ending::Invalid
+    } else {
+        Ending::Fine
     }
 }
 
@@ -111,11 +124,9 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<Ending
         }
     }
     report(&args, &cells, &output)?;
-    let broken = cells.iter().any(|cell| cell.is_broken(args.run.brokers));
     Ok(match session.is_interrupted() {
         true => Ending::Interrupted,
-        false if broken => Ending::RecordsLostOrRepeated,
-        false => Ending::Fine,
+        false => ending_of(&cells, args.run.brokers),
     })
 }
 
@@ -147,7 +158,14 @@ fn cell(
     let acked = acks != "0";
     let level = LEVELS.iter().copied().find(|known| *known == level).unwrap_or("as it is");
     let outage = |run: &RunResult| run.faults.first()?.outage_s.map(|(from, to)| to - from);
-    let lost = |run: &RunResult| run.verification.complete.then_some(run.verification.lost);
+    let lost = |run: &RunResult| {
+        let was_made = run.faults.first().is_some_and(|fault| fault.error.is_none());
+        (was_made && run.verification.complete).then_some(run.verification.lost)
+    };
+    let wrong = |run: &RunResult| {
+        let found = &run.verification;
+        Some(lost(run)? + found.duplicated + found.out_of_order + found.damaged)
+    };
     let (killed, power_cut) = (suffered.first(), suffered.get(1));
     Cell {
         acks,
@@ -170,6 +188,7 @@ fn cell(
         power_cut_lost: power_cut.and_then(lost),
         power_cut_outage_s: power_cut.and_then(outage),
         power_cut_verdict: power_cut.map(|run| run.verdict.clone()),
+        wrong: suffered.iter().map(wrong).collect(),
     }
 }
 
@@ -248,14 +267,8 @@ mod tests {
     #[test]
     fn only_what_was_promised_can_be_broken() {
         let lost = |acks, level, by_kill, by_power_cut, brokers| {
-            let cell = Cell {
-                acks,
-                level,
-                killed_lost: Some(by_kill),
-                power_cut_lost: Some(by_power_cut),
-                ..Cell::default()
-            };
-            cell.is_broken(brokers)
+            let wrong = vec![Some(by_kill), Some(by_power_cut)];
+            ending_of(&[Cell { acks, level, wrong, ..Cell::default() }], brokers) != Ending::Fine
         };
         for acks in ["1", "all"] {
             assert!(lost(acks, "os", 1, 0, 1) && lost(acks, "disk", 0, 1, 1));
@@ -264,5 +277,8 @@ mod tests {
         assert!(!lost("0", "disk", 1, 1, 1));
         assert!(!lost("1", "disk", 1, 1, 3), "another one leads, which may lack it");
         assert!(lost("all", "disk", 1, 0, 3) && lost("all", "disk", 0, 1, 3));
+        let unknown =
+            Cell { acks: "all", level: "disk", wrong: vec![Some(0), None], ..Cell::default() };
+        assert_eq!(ending_of(&[unknown], 1), Ending::Invalid);
     }
 }

@@ -438,6 +438,11 @@ impl Args {
         self.transaction_duration_ms > 0
     }
 
+    /// Whether brokers are to know a batch that comes again.
+    pub(crate) fn is_idempotent(&self) -> bool {
+        self.enable_idempotence || self.is_transactional()
+    }
+
     /// Whether records have keys.
     pub(crate) fn has_keys(&self) -> bool {
         self.replay.as_ref().map_or(self.key != Keys::None, Recording::has_keys)
@@ -630,7 +635,7 @@ impl Args {
 
     fn check_records(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
-        let strict = self.enable_idempotence || self.is_transactional();
+        let strict = self.is_idempotent();
         if strict && (self.acks != Acks::All || self.max_in_flight > 5) {
             return wrong(
                 "--enable-idempotence and --transaction-duration-ms need --acks all and --max-in-flight 5 at most",

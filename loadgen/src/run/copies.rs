@@ -3,7 +3,7 @@
 use crate::judge::result::CopiesFound;
 use crate::options::args::Args;
 use crate::work::layout::Layout;
-use client::Cluster;
+use client::{Cluster, Connection, Settings};
 use model::LeaderEpoch;
 use runtime::timer;
 use std::cell::{Cell, RefCell};
@@ -13,6 +13,7 @@ use wire::messages::{
 };
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+const BROKERS_ASKED: usize = 3;
 
 /// See the file's first line.
 pub(crate) struct Copies<'l> {
@@ -28,26 +29,42 @@ impl<'l> Copies<'l> {
         Self { layout, epochs, found: RefCell::default() }
     }
 
-    /// Looks while `watching`, by whichever broker answers; where no fault is asked for there is nothing to see.
+    /// Looks while `watching`, by several brokers: the one that a fault meets is silent, or tells how it was. Where no fault
+    /// is asked for there is nothing to see.
     pub(crate) async fn watch(&self, args: &Args, servers: &str, watching: &Cell<bool>) {
         if args.fault.is_empty() {
             return;
         }
         let settings = args.client();
+        let look = async {
+            let cluster = loop {
+                match Cluster::open(servers, &settings).await {
+                    Ok(cluster) => break cluster,
+                    Err(_) => timer::sleep(LOOK_EVERY).await,
+                }
+            };
+            let some = cluster.nodes().iter().take(BROKERS_ASKED);
+            runtime::all(some.map(|node| self.watch_by(&node.address, &settings)).collect()).await;
+        };
+        let over = async {
+            while watching.get() {
+                timer::sleep(LOOK_EVERY).await;
+            }
+        };
+        runtime::race(look, over).await;
+    }
+
+    /// Asks one broker, for ever.
+    async fn watch_by(&self, address: &str, settings: &Settings) {
         let topic =
             |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = self.layout.topics.iter().map(topic).collect();
         let request = MetadataRequest { topics: Some(topics), ..Default::default() };
-        let mut cluster = None;
-        while watching.get() {
-            if cluster.is_none() {
-                cluster = Cluster::open(servers, &settings).await.ok();
-            }
-            if let Some(open) = &mut cluster {
-                let told: Result<MetadataResponse, String> = open.ask(&request).await;
-                match told {
-                    Ok(told) => told.topics.iter().for_each(|topic| self.see(topic)),
-                    Err(_) => cluster = None,
+        loop {
+            if let Ok(mut connection) = Connection::open(address, settings).await {
+                while let Ok(told) = connection.ask::<_, MetadataResponse>(&request).await {
+                    told.topics.iter().for_each(|topic| self.see(topic));
+                    timer::sleep(LOOK_EVERY).await;
                 }
             }
             timer::sleep(LOOK_EVERY).await;

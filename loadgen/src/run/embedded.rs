@@ -54,6 +54,19 @@ pub(crate) struct EmbeddedCluster {
     links: Option<Links>,
 }
 
+/// Brokers that were started again, and are yet to say that they serve. Who is not waited for any more is stopped.
+pub(crate) struct Starting {
+    which: std::ops::Range<usize>,
+    pids: Vec<u32>,
+    told: std::sync::mpsc::Receiver<Result<Vec<Broker>, Failure>>,
+}
+
+impl Drop for Starting {
+    fn drop(&mut self) {
+        self.pids.iter().for_each(|pid| runtime::process::terminate(*pid));
+    }
+}
+
 /// One process of it.
 struct Broker {
     child: Child,
@@ -250,24 +263,30 @@ impl EmbeddedCluster {
         }
     }
 
-    /// Starts one again on the same data and address.
-    pub(crate) fn start_again(&mut self, which: usize) -> Result<(), Failure> {
-        let child = self.begin_again(which)?;
-        let broker = &mut self.brokers[which];
-        (broker.child, _, broker.metrics) = until_ready(child, &broker.settings)?;
-        Ok(())
-    }
-
-    /// The same with all of them, which wait for each other.
-    pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
+    /// Starts these again on the same data and addresses. They may wait for each other, and loadgen measures meanwhile.
+    pub(crate) fn start_again(
+        &mut self,
+        which: std::ops::Range<usize>,
+    ) -> Result<Starting, Failure> {
         let mut begun = Vec::new();
-        for which in 0..self.brokers.len() {
+        for which in which.clone() {
             let child = self.begin_again(which)?;
             let Broker { path, settings, .. } = &self.brokers[which];
             begun.push((child, path.clone(), settings.clone()));
         }
-        self.brokers = until_all_ready(begun)?;
-        Ok(())
+        let pids = begun.iter().map(|(child, ..)| child.id()).collect();
+        let (tell, told) = std::sync::mpsc::channel();
+        let wait = move || drop(tell.send(until_all_ready(begun)));
+        runtime::thread::spawn("brokers-start", None, wait).map_err(cannot)?;
+        Ok(Starting { which, pids, told })
+    }
+
+    /// Whether they serve by now, and are in the place of those that were killed.
+    pub(crate) fn has_started(&mut self, starting: &mut Starting) -> Result<bool, Failure> {
+        let Ok(ready) = starting.told.try_recv() else { return Ok(false) };
+        starting.pids.clear();
+        self.brokers.splice(starting.which.clone(), ready?);
+        Ok(true)
     }
 
     fn begin_again(&mut self, which: usize) -> Result<Child, Failure> {

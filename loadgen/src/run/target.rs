@@ -133,17 +133,38 @@ impl Target {
         running: &Cell<bool>,
     ) -> Result<(), String> {
         let which = self.find(whom).await?;
-        let with = |act: &mut dyn FnMut(&mut EmbeddedCluster) -> Result<(), String>| {
-            self.embedded.borrow_mut().as_mut().map_or(Ok(()), act)
-        };
         let used = process::usage(self.pids()[which]).unwrap_or_default();
         self.before.set(sum(self.before.get(), Usage { resident_bytes: 0, ..used }));
-        with(&mut |cluster| {
+        if let Some(cluster) = self.embedded.borrow_mut().as_mut() {
             cluster.kill(which);
-            if wipes { cluster.wipe(which) } else { Ok(()) }
-        })?;
+            if wipes {
+                cluster.wipe(which)?;
+            }
+        }
         last(long, running).await;
-        with(&mut |cluster| cluster.start_again(which).map_err(|failure| failure.why))
+        self.start_again(which..which + 1).await.map_err(|failure| failure.why)
+    }
+
+    /// Starts embedded brokers that were killed, and waits until they serve.
+    async fn start_again(&self, which: std::ops::Range<usize>) -> Result<(), Failure> {
+        const WITHIN: Duration = Duration::from_secs(120);
+        let starting = self.embedded.borrow_mut().as_mut().map(|all| all.start_again(which));
+        let Some(mut starting) = starting.transpose()? else { return Ok(()) };
+        let until = clock::now() + WITHIN;
+        while clock::now() < until {
+            timer::sleep(STEP).await;
+            if self
+                .embedded
+                .borrow_mut()
+                .as_mut()
+                .map_or(Ok(true), |all| all.has_started(&mut starting))?
+            {
+                return Ok(());
+            }
+        }
+        Err(Failure::unreachable(format!(
+            "a broker that was started again does not serve after {WITHIN:?}"
+        )))
     }
 
     /// Takes the power from all embedded brokers, and gives it back after a while.
@@ -157,10 +178,7 @@ impl Target {
             cluster.lose_memory();
         }
         last(long, running).await;
-        let mut embedded = self.embedded.borrow_mut();
-        embedded
-            .as_mut()
-            .map_or(Ok(()), |cluster| cluster.start_all().map_err(|failure| failure.why))
+        self.start_again(0..count).await.map_err(|failure| failure.why)
     }
 
     /// Makes trouble, and ends it; at the latest when the load is over (`running` is false).

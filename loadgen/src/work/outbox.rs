@@ -5,7 +5,7 @@
 //! against the broker.
 
 use crate::work::histogram::Run;
-use crate::work::producer::{Producer, ProducerOutcome, SlotNumbers};
+use crate::work::producer::{OUTAGE_MIN_S, Producer, ProducerOutcome, SlotNumbers};
 use crate::work::progress::{Interval, Kind};
 use crate::work::transaction::Transactions;
 use crate::work::verifier::Span;
@@ -30,6 +30,13 @@ const REQUEST_BYTES: usize = 1024 * 1024;
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 /// How often who waits for answers looks whether to go on waiting.
 const LOOK: Duration = Duration::from_millis(20);
+/// Errors that a leader also gives for a batch that it has appended, and that the next leader may have.
+const MAY_BE_STORED: [ErrorCode; 4] = [
+    ErrorCode::RequestTimedOut,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::NotEnoughReplicasAfterAppend,
+    ErrorCode::KafkaStorageError,
+];
 
 /// A batch on its way.
 pub(super) struct Sealed {
@@ -85,6 +92,8 @@ pub(super) struct Outbox {
     lane_of: RefCell<Vec<usize>>,
     pub(super) outcome: RefCell<ProducerOutcome>,
     pub(super) buffered_bytes: Cell<u64>,
+    /// Per slot, when it acknowledged last.
+    acknowledged_at: Vec<Cell<Nanos>>,
     refreshing: Cell<bool>,
     changed: Notify,
     pub(super) spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
@@ -111,6 +120,7 @@ impl Outbox {
                 ..ProducerOutcome::default()
             }),
             buffered_bytes: Cell::new(0),
+            acknowledged_at: vec![Cell::default(); producer.layout.slots()],
             refreshing: Cell::new(false),
             changed: Notify::default(),
             spare: RefCell::default(),
@@ -285,8 +295,24 @@ impl Outbox {
         self.enqueue(batch);
     }
 
+    /// A batch waits no more. Other partitions may have gone on meanwhile: an outage is that of the one that stood longest.
+    fn note_stall(&self, batch: &Sealed, now: Nanos) {
+        let args = &self.producer.args;
+        if args.fault.is_empty() {
+            return;
+        }
+        let start = self.producer.progress.window().start();
+        let seconds = |at: Nanos| (at.0 as f64 - start.0 as f64) / 1e9;
+        let due_s = seconds(batch.opened) + args.linger_ms / 1e3;
+        let from_s = due_s.max(seconds(self.acknowledged_at[batch.slot].get()));
+        if seconds(now) - from_s >= OUTAGE_MIN_S {
+            self.outcome.borrow_mut().stalls_s.push((from_s, seconds(now)));
+        }
+    }
+
     fn fail(&self, batch: Sealed, why: &str) {
         let now = clock::now();
+        self.note_stall(&batch, now);
         let records = batch.planned.len() as u64;
         let mut outcome = self.outcome.borrow_mut();
         outcome.count(why.to_owned(), records);
@@ -338,7 +364,7 @@ impl Outbox {
                 self.retry_or_fail(batch, &error.name(), false);
             } else if error.is_retriable() {
                 moved = true;
-                self.retry_or_fail(batch, &error.name(), error == ErrorCode::RequestTimedOut);
+                self.retry_or_fail(batch, &error.name(), MAY_BE_STORED.contains(&error));
             } else {
                 let link = lane.link.borrow();
                 let why = |link: &Link| {
@@ -363,6 +389,8 @@ impl Outbox {
     }
 
     fn acknowledge(&self, batch: Sealed, sent_at: Nanos, now: Nanos) {
+        self.note_stall(&batch, now);
+        self.acknowledged_at[batch.slot].set(now);
         let window = self.producer.progress.window();
         let timed = !self.producer.args.without_timing;
         let mut outcome = self.outcome.borrow_mut();

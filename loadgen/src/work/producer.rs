@@ -29,6 +29,9 @@ pub(crate) struct Producer {
     pub(crate) intervals: Sender<Interval>,
 }
 
+/// Acknowledgements never come evenly: shorter gaps are no outage.
+pub(crate) const OUTAGE_MIN_S: f64 = 0.05;
+
 /// What a producer found, for the report.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ProducerOutcome {
@@ -72,6 +75,9 @@ pub(crate) struct ProducerOutcome {
     /// The part of `errors` since the last interval was sent off.
     pub(super) errors_interval: BTreeMap<String, u64>,
     pub(crate) transactions: TransactionsEnded,
+    /// In a run with faults: from when to when, in seconds of the measured time, records waited for a partition that
+    /// acknowledged none.
+    pub(crate) stalls_s: Vec<(f64, f64)>,
     /// Per slot: what happened to its numbers.
     pub(crate) sequences: Vec<SlotNumbers>,
 }

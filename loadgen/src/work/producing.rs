@@ -26,7 +26,7 @@ impl Producer {
     pub(crate) async fn run(self) -> Result<ProducerOutcome, String> {
         let outbox = Outbox::open(self).await;
         let known = vec![0; outbox.producer.layout.slots()];
-        if outbox.producer.args.is_transactional() || outbox.producer.args.enable_idempotence {
+        if outbox.producer.args.is_idempotent() {
             identify(&outbox, known).await;
         }
         let ticking = Rc::clone(&outbox);

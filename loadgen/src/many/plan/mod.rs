@@ -272,7 +272,7 @@ async fn further_copy(planning: &Planning<'_>, runs: &[Observed]) -> Result<Opti
         light.iter().map(|run| of(run)).sum::<f64>() / light.len().max(1) as f64
     };
     let (rate, alone) = (mean(|run| run.records), mean(|run| run.cores));
-    let flags = format!("--brokers={COPIES_MEASURED}");
+    let flags = format!("--brokers={COPIES_MEASURED} --replication-factor={COPIES_MEASURED}");
     let result = planning.run("copies", Rate::Records(rate.round()), &flags).await?;
     let found = Observed::of("copies".to_owned(), &result).filter(|run| run.is_valid);
     // At another rate than was asked for they are not alike.
