@@ -435,8 +435,11 @@ fn the_broker_tells_its_settings_with_their_types_and_addresses() {
     let synonyms = &of("num.partitions").synonyms;
     assert_eq!((synonyms[0].source, synonyms[0].value.as_deref()), (4, Some("3")));
     assert_eq!((synonyms[1].source, synonyms[1].value.as_deref()), (5, Some("1")));
-    // All brokers together: what was set at run time.
-    assert_eq!((describe("").error_code, describe("").configs.len()), (0, 0));
+    // All brokers together: what was set at run time. A cluster sets one thing when it begins (KIP-966).
+    let all = describe("");
+    let names: Vec<&str> = all.configs.iter().map(|one| one.name.as_str()).collect();
+    let expected = common::is_cluster_of_one().then_some("min.insync.replicas");
+    assert_eq!((all.error_code, &names[..]), (0, expected.as_slice()));
     assert_eq!(describe("2").error_code, 42);
 }
 
