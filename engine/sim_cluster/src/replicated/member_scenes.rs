@@ -1,9 +1,9 @@
 //! What other brokers and operators need of a member when things are not well, played step by step on whole brokers.
 
-use super::scenes::{WIDE, calm, calmed, commit_by_hand};
+use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as};
 use super::*;
 use crate::peer::{batch_of, one_record};
-use model::{ErrorCode, Producer, ProducerId};
+use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use runtime::simulated::{Fault, Verb};
 use wire::messages::*;
 
@@ -101,4 +101,81 @@ fn what_is_set_on_all_brokers_is_told_of_them_and_of_their_topics() {
     let entries = told.results.iter().flat_map(|result| &result.configs);
     let entries: Vec<_> = entries.map(|one| (one.value.as_deref(), one.config_source)).collect();
     assert_eq!(entries, [(Some("123456789"), OF_ALL_BROKERS); 2]);
+}
+
+#[test]
+fn a_follower_is_told_the_end_of_the_log_and_a_consumer_what_is_committed() {
+    const LATEST: i64 = -1;
+    let mut run = calm();
+    run.world.pause(run.members[1].machine, Duration::from_millis(200));
+    let mut leader = run.peer_of(1);
+    let ends = run.visit(async move |_| {
+        leader.produce(9, None, 1, (WIDE, 0), &one_record(7)).await.unwrap();
+        let mut ends = Vec::new();
+        for replica_id in [2, -1] {
+            let partitions = vec![ListOffsetsPartition { timestamp: LATEST, ..Default::default() }];
+            let topics = vec![ListOffsetsTopic { name: WIDE.to_owned(), partitions }];
+            let asked = ListOffsetsRequest { replica_id, topics, ..Default::default() };
+            let told: ListOffsetsResponse = leader.ask(&asked, 7).await.unwrap();
+            ends.push(told.topics[0].partitions[0].offset);
+        }
+        ends
+    });
+    assert_eq!(ends, [1, 0]);
+}
+
+#[test]
+fn what_is_not_committed_replaces_no_record_of_its_key() {
+    let mut run = calm();
+    let compacted =
+        [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    compacted.iter().for_each(|(name, value)| run.model().set(WIDE, name, value));
+    let mut leader = run.peer_of(1);
+    for value in 0..4u64 {
+        let mut peer = run.peer_of(1);
+        run.visit(async move |_| {
+            let (mut builder, now) = (BatchBuilder::default(), runtime::clock::unix_ms());
+            builder.begin(now);
+            builder.push(now, Some(b"k"), Some(&value.to_be_bytes()), &[]);
+            let batch = builder.finish(Compression::None);
+            assert_eq!(
+                peer.produce(9, None, 1, (WIDE, 0), batch).await.unwrap().0,
+                ErrorCode::None
+            );
+        });
+        run.world.run_for(Duration::from_secs(3));
+        (1..3).for_each(|number| run.world.kill(run.members[number].machine));
+    }
+    // log.cleaner.backoff.ms
+    run.world.run_for(Duration::from_secs(32));
+    let got =
+        run.visit(async move |_| leader.fetch(WIDE, &[(0, 0)], false, 1 << 20).await.unwrap());
+    assert_eq!(got[0].keyed, [(0, b'k', Some(0))]);
+}
+
+#[test]
+fn a_follower_that_was_away_begins_where_its_leader_does() {
+    let mut run = calm();
+    run.world.kill(run.members[1].machine);
+    run.world.run_for(Duration::from_secs(1));
+    let mut leader = run.peer_of(1);
+    run.visit(async move |mut leaders| {
+        while leaders.of(WIDE, 0).await.is_none() {}
+        for value in 0..6 {
+            leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
+        }
+        leaders.delete_records(WIDE, 3).await;
+        // A leader repeats its start a few times only, and these answers get lost.
+        for _ in 0..5 {
+            fetch_as(&mut leader, 2, TopicId::from_random([1; 16]), (3, None)).await.unwrap();
+        }
+    });
+    // With any change of the metadata it would be told all again.
+    run.settings = vec![("weir.replica.mode", "shadow".to_owned())];
+    run.start(2);
+    run.world.run_for(Duration::from_secs(2));
+    let mut follower = run.peer_of(2);
+    let got =
+        run.visit(async move |_| follower.fetch_led(WIDE, None, &[(0, 0)], false, 100, 0).await);
+    assert_eq!(got.unwrap()[0].error, ErrorCode::OffsetOutOfRange);
 }

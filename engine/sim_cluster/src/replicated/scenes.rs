@@ -678,7 +678,7 @@ async fn fetch_as_follower(peer: &mut Peer, topic: TopicId) -> Option<ErrorCode>
 }
 
 /// The same for any broker and end of its log, with the records.
-async fn fetch_as(
+pub(super) async fn fetch_as(
     peer: &mut Peer,
     id: i32,
     topic: TopicId,
