@@ -403,9 +403,7 @@ def troubles(kafka, weirs, controllers):
             port = rng.choice(f"{ALL},{CONTROLLER}".split(",")).rsplit(":", 1)[1]
             rule = ["pref", "10", rng.choice(["sport", "dport"]), port, "blackhole"]
             subprocess.run(["ip", "rule", "add", *rule], check=True)
-            # Within the brokers' session: where all are fenced Apache Kafka tells of none, after which a producer of
-            # librdkafka 2.16 may never connect again (its issue 5301).
-            time.sleep(1 if f":{port}" in CONTROLLER else 1 + rng.random() * 6)
+            time.sleep(1 + rng.random() * 6)
             subprocess.run(["ip", "rule", "del", *rule], check=True)
         elif kind == "pause":
             weir.process.send_signal(signal.SIGSTOP)
