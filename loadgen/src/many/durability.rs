@@ -268,7 +268,9 @@ mod tests {
     fn only_what_was_promised_can_be_broken() {
         let lost = |acks, level, by_kill, by_power_cut, brokers| {
             let wrong = vec![Some(by_kill), Some(by_power_cut)];
-            ending_of(&[Cell { acks, level, wrong, ..Cell::default() }], brokers) != Ending::Fine
+            let ending = ending_of(&[Cell { acks, level, wrong, ..Cell::default() }], brokers);
+            assert_ne!(ending, Ending::Invalid, "all is known");
+            ending == Ending::RecordsLostOrRepeated
         };
         for acks in ["1", "all"] {
             assert!(lost(acks, "os", 1, 0, 1) && lost(acks, "disk", 0, 1, 1));
