@@ -23,7 +23,7 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from members import KINDS, Member, exchange
 from ports import free_port
-from witness import Keeper, Transactor, Worker, Writer, read, say, until
+from witness import Diary, Keeper, Transactor, Worker, Writer, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
 RACKS = {1: "east", 5: "west", 6: "north"}
@@ -36,6 +36,7 @@ TOPIC, PARTITIONS = "mixed", 3
 CUTS = "WEIR_OWN_NETWORK" in os.environ
 # For the check: a move there and back, and one kill.
 QUICK = KILLS == "1"
+Diary.kafka = KAFKA
 rng = random.Random(int(os.environ.get("WEIR_SEED", "1")))
 
 
@@ -384,7 +385,7 @@ def unclean(kafka, weir):
         assert os.pread(file.fileno(), len(before), 0) == before
 
 
-def troubles(kafka, weirs, controllers):
+def troubles(kafka, weirs, controllers, writers):
     """Until there were so many kills. The first ones are one of each kind."""
     done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"] + ["cut"] * CUTS
     first = first[:1] if QUICK else first
@@ -418,6 +419,8 @@ def troubles(kafka, weirs, controllers):
             # It listens before it is a member again, and answers once it is.
             until(f"broker {weir.node} after a {kind}", lambda: coordinator(WEIRS[weir.node], "first", 0), 90)
         until(f"copies after a {kind}", whole, 180)
+        for writer in writers:
+            writer.goes_on(HOME)
         hand_leadership_back()
         done[kind] += 1
         if sum(done.values()) % 50 == 0:
@@ -507,7 +510,7 @@ def main():
         say("a partition moved between the disks of a Weir")
         shadow(weirs[5])
         say("a shadow copies and is never in sync; a throttled move is taken back")
-    troubles(kafka, weirs, controllers)
+    troubles(kafka, weirs, controllers, [writer, mover])
 
     writer.ends = mover.ends = transactor.ends = True
     for thread in [writer, mover, transactor]:

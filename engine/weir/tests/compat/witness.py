@@ -1,12 +1,16 @@
 """Clients that remember what a cluster told them, and say in the end whether it kept its word."""
 
+import ctypes
 import json
+import logging
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import threading
 import time
+from collections import deque
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
@@ -32,6 +36,35 @@ def until(what, attempt, within=60):
         time.sleep(0.2)
 
 
+class Diary(logging.Logger):
+    """The last that a client noted of brokers, metadata and its producer id, for who asks why it stands still."""
+
+    # The address of a broker of Apache Kafka, if there is one. While all brokers are fenced its Metadata names none.
+    kafka = None
+
+    def __init__(self):
+        super().__init__("diary")
+        self.lines, self.told_of_none_at = deque(maxlen=20000), None
+        self.settings = {"logger": self, "log_level": 7, "debug": "broker,metadata,eos"}
+
+    def handle(self, record):
+        self.lines.append(f"{record.created - began:8.2f} {record.getMessage()}\n")
+        if told := re.search(r"(\S+)/\w+: (\d+) brokers, \d+ topics", self.lines[-1]):
+            self.told_of_none_at = time.time() if told.groups() == (self.kafka, "0") else None
+
+    def remind(self, client, servers):
+        """librdkafka that is told of no broker may drop all, for good (its issue 5301). Where Kafka has told it so, and nobody anything
+        since, the same client gets its first addresses again."""
+        if self.told_of_none_at is None or time.time() < self.told_of_none_at + 5:
+            return
+        self.told_of_none_at = None
+        # Python has no name for this call. The client's handle is the first field of its object.
+        with open("/proc/self/maps") as maps:
+            library = ctypes.CDLL(next(line.split()[-1] for line in maps if "/librdkafka" in line))
+        library.rd_kafka_brokers_add(ctypes.c_void_p.from_address(id(client) + object.__basicsize__), servers.encode())
+        say("Kafka has named no broker, and librdkafka has dropped all: it is told of them again")
+
+
 class Writer(threading.Thread):
     """Writes numbers to each partition, one after the other, until it is told to end."""
 
@@ -40,7 +73,7 @@ class Writer(threading.Thread):
         self.servers, self.topic, self.count, self.rest, self.ends = servers, topic, count, rest, False
         self.acknowledged = {partition: [] for partition in range(count)}
         self.failed, self.last, self.pause = [], time.time(), 0.0
-        self.in_flight = 5
+        self.in_flight, self.diary = 5, Diary()
 
     def told(self, partition, number):
         def hear(error, message):
@@ -58,7 +91,7 @@ class Writer(threading.Thread):
         return pause
 
     def run(self):
-        settings = QUIET | {"bootstrap.servers": self.servers, "enable.idempotence": True, "linger.ms": 2}
+        settings = QUIET | self.diary.settings | {"bootstrap.servers": self.servers, "enable.idempotence": True, "linger.ms": 2}
         producer = Producer(settings | {"message.timeout.ms": 120000, "socket.timeout.ms": 10000, "max.in.flight": self.in_flight})
         number = 0
         while not self.ends:
@@ -71,11 +104,22 @@ class Writer(threading.Thread):
                         producer.poll(0.1)
             number += 1
             producer.poll(0)
+            self.diary.remind(producer, self.servers)
             time.sleep(self.rest)
         producer.flush(130)
 
     def written(self):
         return sum(map(len, self.acknowledged.values()))
+
+    def goes_on(self, home):
+        """Each partition takes records again. If not, what the client noted is left in the directory `home`."""
+        before = {partition: len(records) for partition, records in self.acknowledged.items()}
+        try:
+            until(f"acknowledgements of {self.topic}", lambda: all(len(self.acknowledged[one]) > had for one, had in before.items()))
+        except AssertionError:
+            with open(os.path.join(home, f"{self.topic}-writer.log"), "w") as out:
+                out.writelines([*self.diary.lines.copy(), native_stacks()])
+            raise
 
     def check(self, read, what):
         """What was acknowledged is in what `read` finds, once, in its order; in the end nothing else is."""
@@ -232,9 +276,11 @@ class Worker(threading.Thread):
         settings = QUIET | {"bootstrap.servers": self.servers, "group.id": f"{self.protocol}-workers", "enable.auto.commit": False}
         settings |= {"session.timeout.ms": 10000} if self.protocol == "classic" else {"group.protocol": self.protocol}
         settings |= {"statistics.interval.ms": 1000, "stats_cb": lambda _: setattr(self, "heard", time.time())}
-        consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
+        diary = Diary()
+        consumer = Consumer(settings | diary.settings | {"auto.offset.reset": "earliest"})
         consumer.subscribe([self.topic])
         while not self.ends:
+            diary.remind(consumer, self.servers)
             message = consumer.poll(0.2)
             if message is None or message.error():
                 continue
