@@ -23,7 +23,7 @@ from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from members import KINDS, Member, exchange
 from ports import free_port
-from witness import Diary, Keeper, Transactor, Worker, Writer, read, say, until
+from witness import Diary, Keeper, Transactor, Worker, Writer, add_brokers, read, say, until
 
 # Where each broker stands: consumers are sent to the one in their rack (KIP-392).
 RACKS = {1: "east", 5: "west", 6: "north"}
@@ -385,7 +385,7 @@ def unclean(kafka, weir):
         assert os.pread(file.fileno(), len(before), 0) == before
 
 
-def troubles(kafka, weirs, controllers, writers):
+def troubles(kafka, weirs, controllers, writers, workers):
     """Until there were so many kills. The first ones are one of each kind."""
     done, first = Counter(), ["kill", "pause", "wipe", "kill of Kafka", "stop"] + ["cut"] * CUTS
     first = first[:1] if QUICK else first
@@ -419,6 +419,10 @@ def troubles(kafka, weirs, controllers, writers):
             # It listens before it is a member again, and answers once it is.
             until(f"broker {weir.node} after a {kind}", lambda: coordinator(WEIRS[weir.node], "first", 0), 90)
         until(f"copies after a {kind}", whole, 180)
+        if kind == "cut" and CONTROLLER.endswith(f":{port}"):
+            # Kafka may have named no broker. A member that waits for a commit then cannot say so: it hears nothing of its log.
+            for worker in workers:
+                add_brokers(worker.consumer, ALL)
         for writer in writers:
             writer.goes_on(HOME)
         hand_leadership_back()
@@ -510,7 +514,7 @@ def main():
         say("a partition moved between the disks of a Weir")
         shadow(weirs[5])
         say("a shadow copies and is never in sync; a throttled move is taken back")
-    troubles(kafka, weirs, controllers, [writer, mover])
+    troubles(kafka, weirs, controllers, [writer, mover], workers)
 
     writer.ends = mover.ends = transactor.ends = True
     for thread in [writer, mover, transactor]:

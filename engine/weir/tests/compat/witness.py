@@ -36,6 +36,14 @@ def until(what, attempt, within=60):
         time.sleep(0.2)
 
 
+def add_brokers(client, servers):
+    """librdkafka that is told of no broker may drop all, for good (its issue 5301): the same client gets its first addresses again."""
+    # Python has no name for this call. The client's handle is the first field of its object.
+    with open("/proc/self/maps") as maps:
+        library = ctypes.CDLL(next(line.split()[-1] for line in maps if "/librdkafka" in line))
+    library.rd_kafka_brokers_add(ctypes.c_void_p.from_address(id(client) + object.__basicsize__), servers.encode())
+
+
 class Diary(logging.Logger):
     """The last that a client noted of brokers, metadata and its producer id, for who asks why it stands still."""
 
@@ -53,16 +61,11 @@ class Diary(logging.Logger):
             self.told_of_none_at = time.time() if told.groups() == (self.kafka, "0") else None
 
     def remind(self, client, servers):
-        """librdkafka that is told of no broker may drop all, for good (its issue 5301). Where Kafka has told it so, and nobody anything
-        since, the same client gets its first addresses again."""
-        if self.told_of_none_at is None or time.time() < self.told_of_none_at + 5:
-            return
-        self.told_of_none_at = None
-        # Python has no name for this call. The client's handle is the first field of its object.
-        with open("/proc/self/maps") as maps:
-            library = ctypes.CDLL(next(line.split()[-1] for line in maps if "/librdkafka" in line))
-        library.rd_kafka_brokers_add(ctypes.c_void_p.from_address(id(client) + object.__basicsize__), servers.encode())
-        say("Kafka has named no broker, and librdkafka has dropped all: it is told of them again")
+        """Only where Kafka has told it of no broker, and nobody anything since."""
+        if self.told_of_none_at and time.time() > self.told_of_none_at + 5:
+            self.told_of_none_at = None
+            add_brokers(client, servers)
+            say("Kafka has named no broker, and librdkafka has dropped all: it is told of them again")
 
 
 class Writer(threading.Thread):
@@ -276,11 +279,9 @@ class Worker(threading.Thread):
         settings = QUIET | {"bootstrap.servers": self.servers, "group.id": f"{self.protocol}-workers", "enable.auto.commit": False}
         settings |= {"session.timeout.ms": 10000} if self.protocol == "classic" else {"group.protocol": self.protocol}
         settings |= {"statistics.interval.ms": 1000, "stats_cb": lambda _: setattr(self, "heard", time.time())}
-        diary = Diary()
-        consumer = Consumer(settings | diary.settings | {"auto.offset.reset": "earliest"})
+        consumer = self.consumer = Consumer(settings | {"auto.offset.reset": "earliest"})
         consumer.subscribe([self.topic])
         while not self.ends:
-            diary.remind(consumer, self.servers)
             message = consumer.poll(0.2)
             if message is None or message.error():
                 continue
