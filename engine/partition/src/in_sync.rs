@@ -193,7 +193,7 @@ impl InSyncReplicas {
         let end = has.end;
         let follower = self.others.get_mut(&from).ok_or(NotCounted::NoReplica)?;
         // Every broker of a cluster that this one can join names its epoch (KIP-903): who names none is no follower.
-        if follower.registered.is_some_and(|registered| epoch < registered) {
+        if epoch < follower.registered.unwrap_or(0) {
             return Err(NotCounted::OldEpoch);
         }
         if follower.fetch == fetch && follower.end == Some(end) {
@@ -355,7 +355,7 @@ impl InSyncReplicas {
                 let is_there = follower.end.is_some_and(|end| end >= high_watermark.max(self.began_at))
                     // One that was there once, and is silent since, would join and leave for ever.
                     && now_ms.saturating_sub(follower.fetched_ms) <= lag_ms_max;
-                let is_same = follower.epoch < 0 || follower.registered == Some(follower.epoch);
+                let is_same = follower.registered == Some(follower.epoch);
                 let may = follower.registered.is_some() && is_same && !is_spared(follower);
                 !self.in_sync.contains(id) && is_there && may
             };
@@ -591,6 +591,9 @@ mod tests {
         let fenced = |id| registered(id).filter(|_| id != BrokerId(3));
         replicas.on_metadata(&placement(5, &ALL[..2]), fenced, 2);
         assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none());
+        let forged =
+            replicas.on_fetch((BrokerId(3), -1), 9, Offset(0)..Offset(100), Offset(100), 2);
+        assert_eq!(forged, Err(NotCounted::OldEpoch), "nor while that broker is fenced");
         let anew = |id| registered(id).map(|epoch| epoch + i64::from(id == BrokerId(3)));
         replicas.on_metadata(&placement(5, &ALL[..2]), anew, 2);
         assert!(replicas.propose(Offset(100), Offset(100), 2, LAG_MS).is_none(), "it was another");
