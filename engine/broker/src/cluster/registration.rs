@@ -25,6 +25,8 @@ use wire::messages::{
 /// A registration that the controllers do not take yet is tried again so often, and told so often.
 const RETRY: Duration = Duration::from_millis(500);
 const TELL_EVERY: Duration = Duration::from_secs(10);
+/// Who finds its id taken for so long gives up, as Apache Kafka's brokers do: else it would take the id at the other's next start.
+const TAKEN_FOR: Duration = Duration::from_secs(60);
 /// A controller that has not answered a heartbeat by then is asked no more.
 const HEARTBEAT_WITHIN: Duration = Duration::from_secs(3);
 /// While something is to change soon, heartbeats come so often.
@@ -41,9 +43,9 @@ const HEARS_WITHIN: Duration = Duration::from_secs(10);
 pub(super) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
     let incarnation = incarnation();
     let previous_epoch = previous_epoch(shard).await?;
-    let mut told_at = Nanos(0);
+    let (mut told_at, mut taken_since) = (Nanos(0), None);
     loop {
-        match try_to_register(shard, incarnation, previous_epoch).await {
+        match try_to_register(shard, incarnation, previous_epoch, &mut taken_since).await {
             Ok(Ok(epoch)) => {
                 // Before anything comes into the directories, and no sooner: a node that brings its topics into a cluster
                 // brings them again at each start until that has committed them.
@@ -147,13 +149,14 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), String> {
     put.map_err(|error| error.to_string())
 }
 
-/// The outer error passes, perhaps; the inner one does not.
+/// The outer error passes, perhaps; the inner one does not. `taken_since`: each try since then has found the id taken.
 async fn try_to_register(
     shard: &Rc<Shard>,
     incarnation_id: TopicId,
     previous_broker_epoch: i64,
+    taken_since: &mut Option<Nanos>,
 ) -> Result<Result<i64, String>, String> {
-    let node = &shard.node;
+    let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
     let (_, cluster_id) = controllers::find(shard).await?;
     let own = node.member_of.get_or_init(|| cluster_id.clone());
     if *own != cluster_id {
@@ -191,10 +194,15 @@ async fn try_to_register(
     let id = node.id();
     match ErrorCode::from_code(answer.error_code) {
         ErrorCode::None => Ok(Ok(answer.broker_epoch)),
-        ErrorCode::DuplicateBrokerRegistration => Err(format!(
-            "broker {id} is known to live: if another program has node.id={id}, choose another id; if it was this one, \
-             the controllers notice within their broker.session.timeout.ms"
-        )),
+        ErrorCode::DuplicateBrokerRegistration => {
+            let why = format!(
+                "broker {id} is known to live: if another program has node.id={id}, choose another id; if it was this one, \
+                 the controllers notice within their broker.session.timeout.ms"
+            );
+            *taken_since = Some(since);
+            let has_waited = clock::now() >= since + TAKEN_FOR.max(3 * member.session);
+            if has_waited { Ok(Err(why)) } else { Err(why) }
+        }
         ErrorCode::UnsupportedVersion => Ok(Err(format!(
             "the controllers refuse broker {id}: the cluster has a feature at a level that this program does not know; it \
              knows {}",

@@ -179,3 +179,18 @@ fn a_follower_that_was_away_begins_where_its_leader_does() {
         run.visit(async move |_| follower.fetch_led(WIDE, None, &[(0, 0)], false, 100, 0).await);
     assert_eq!(got.unwrap()[0].error, ErrorCode::OffsetOutOfRange);
 }
+
+#[test]
+fn a_second_broker_of_an_id_gives_up() {
+    let mut run = calm();
+    run.world.kill(run.members[2].machine);
+    run.settings = vec![("node.id", "1".to_owned())];
+    run.members[2].disk = Disk::default();
+    run.members[2].machine = run.world.add_machine(address_of(9), run.members[2].disk.clone());
+    run.settings.push(("listeners", format!("{}:9092", address_of(9))));
+    run.start(3);
+    run.world.run_for(Duration::from_secs(55));
+    assert_eq!(*run.members[2].ended.borrow(), None, "the first may be just gone");
+    run.world.run_for(Duration::from_secs(10));
+    assert!(run.members[2].ended.take().unwrap().unwrap_err().contains("choose another id"));
+}
