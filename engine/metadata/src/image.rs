@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::metadata_records::LOST;
 
-const TIERED: &str = "remote.storage.enable";
+/// The setting of topics whose old records are in remote storage (KIP-405).
+pub const TIERED: &str = "remote.storage.enable";
 
 /// Where partitions are put: on one node all of them on itself, led by it in the epoch of its start.
 #[derive(Clone, Copy, Debug)]

@@ -194,3 +194,19 @@ fn a_second_broker_of_an_id_gives_up() {
     run.world.run_for(Duration::from_secs(10));
     assert!(run.members[2].ended.take().unwrap().unwrap_err().contains("choose another id"));
 }
+
+#[test]
+fn a_tiered_topic_is_told_as_one() {
+    const TIERED: &str = "remote.storage.enable";
+    let mut run = calm();
+    run.model().set(WIDE, TIERED, "true");
+    run.world.run_for(Duration::from_millis(200));
+    let (resource_name, configuration_keys) = (WIDE.to_owned(), Some(vec![TIERED.to_owned()]));
+    let resources =
+        vec![DescribeConfigsResource { resource_type: 2, resource_name, configuration_keys }];
+    let (mut peer, asked) =
+        (run.peer_of(1), DescribeConfigsRequest { resources, ..Default::default() });
+    let told: DescribeConfigsResponse =
+        run.visit(async move |_| peer.ask(&asked, 4).await.unwrap());
+    assert_eq!(told.results[0].configs[0].value.as_deref(), Some("true"));
+}

@@ -11,9 +11,11 @@ use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
 use access::acl::Operation;
 use metadata::group_settings::GROUP_SETTINGS;
+use metadata::image::TIERED;
 use metadata::in_force::{InForce, Source, Value};
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::{ErrorCode, ids};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
@@ -126,7 +128,12 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
         Some(set) if value.source == Source::Broker => broker_settings::source_of(set),
         _ => value.source.code(),
     };
-    Ok(entries(InForce { on_topic: &topic.settings, on_broker }, TOPIC_SETTINGS, source, shown))
+    let mut set = Cow::Borrowed(&topic.settings);
+    if image.tiered.contains(&topic.id) {
+        // It is not obeyed here; who is about to move the topic must hear of it all the same.
+        set.to_mut().insert(TIERED.to_owned(), "true".to_owned());
+    }
+    Ok(entries(InForce { on_topic: &set, on_broker }, TOPIC_SETTINGS, source, shown))
 }
 
 /// A group that is not there may have settings, too.
