@@ -49,9 +49,10 @@ impl Secured {
         match record {
             R::AccessControlEntryRecord(record) => {
                 let resource = (record.resource_type, record.pattern_type, &*record.resource_name);
-                let (principal, host) = (&record.principal, &record.host);
+                // Controllers of Apache Kafka 3 kept principals without a type, too: such a rule is for nobody.
                 let acl =
-                    Acl::new(resource, principal, host, record.operation, record.permission_type);
+                    Acl::new(resource, ":", &record.host, record.operation, record.permission_type)
+                        .map(|acl| Acl { principal: record.principal.clone(), ..acl });
                 let acl =
                     acl.map_err(|why| format!("an ACL of the cluster is not known: {why}"))?;
                 self.acls.insert(record.id.0, acl);
@@ -121,4 +122,16 @@ pub(crate) fn user_record(name: &str, hash: Hash, credential: &Credential) -> Me
         server_key: credential.server_key.clone(),
         iterations: credential.iterations as i32,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_for_a_principal_without_a_type_keeps_no_broker_out() {
+        let acl = Acl::new((2, 3, "t"), "User:a", "*", 3, 3).unwrap();
+        let record = acl_record(TopicId([1; 16]), &Acl { principal: "CN=a".to_owned(), ..acl });
+        assert_eq!(Secured::default().apply(&record), Ok(()));
+    }
 }
