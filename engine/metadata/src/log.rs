@@ -2,8 +2,10 @@
 //! waits and may be taken back.
 
 use crate::cluster::Cluster;
+use crate::features::KRAFT_VERSION;
 use model::RecordBatch;
 use std::collections::VecDeque;
+use wire::control_records::KRaftVersion;
 use wire::metadata_records::MetadataRecord;
 
 /// Batches that are not committed.
@@ -168,6 +170,15 @@ fn apply(cluster: &mut Cluster, bytes: &[u8]) -> Result<bool, String> {
         unreachable!("it was split off before")
     };
     let mut changed = false;
+    for (key, value) in if batch.is_control() { records(batch)? } else { Vec::new() } {
+        let told = KRaftVersion::read_from(&key, &value);
+        if let Some(told) =
+            told.map_err(|error| format!("{KRAFT_VERSION} of the metadata: {error}"))?
+        {
+            cluster.features.insert(KRAFT_VERSION.to_owned(), told.k_raft_version);
+            changed = true;
+        }
+    }
     for record in records_of(batch)? {
         changed |= !matches!(record, MetadataRecord::NoOpRecord(_));
         cluster.apply(record)?;

@@ -79,14 +79,27 @@ impl Voters {
     /// # Errors
     /// It is malformed.
     pub fn read_from(key: &[u8], value: &[u8]) -> Result<Option<Self>, WireError> {
-        let version = Version { number: 0, flexible: true };
-        match key {
-            [0, 0, 0, VOTERS] => Self::read(&mut Reader::new(value), version).map(Some),
-            _ => Ok(None),
-        }
+        read_if(VOTERS, key, value)
     }
 }
 
+impl KRaftVersion {
+    /// Reads a control record, if it is this one.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn read_from(key: &[u8], value: &[u8]) -> Result<Option<Self>, WireError> {
+        read_if(K_RAFT_VERSION, key, value)
+    }
+}
+
+fn read_if<T: Field>(kind: u8, key: &[u8], value: &[u8]) -> Result<Option<T>, WireError> {
+    let version = Version { number: 0, flexible: true };
+    (key == [0, 0, 0, kind]).then(|| T::read(&mut Reader::new(value), version)).transpose()
+}
+
+/// The type of a record that says how voters are known.
+const K_RAFT_VERSION: u8 = 5;
 /// The type of a record that names all voters.
 const VOTERS: u8 = 6;
 
@@ -122,7 +135,7 @@ impl ControlRecord {
             }
             Self::KRaftVersion(record) => {
                 record.write(&mut value, version);
-                5
+                K_RAFT_VERSION
             }
             Self::Voters(record) => {
                 record.write(&mut value, version);

@@ -210,3 +210,12 @@ fn a_tiered_topic_is_told_as_one() {
         run.visit(async move |_| peer.ask(&asked, 4).await.unwrap());
     assert_eq!(told.results[0].configs[0].value.as_deref(), Some("true"));
 }
+
+#[test]
+fn a_broker_tells_how_the_controllers_know_their_voters() {
+    let mut run = calmed(Run::new(0, true));
+    let mut peer = run.peer_of(1);
+    let told: ApiVersionsResponse =
+        run.visit(async move |_| peer.ask(&ApiVersionsRequest::default(), 4).await.unwrap());
+    assert!(told.features.iter().any(|one| one.name == "kraft.version" && one.level == 1));
+}

@@ -435,6 +435,9 @@ def troubles(kafka, weirs, controllers, writers, workers):
 def ask_kafkas_tools():
     at = f"127.0.0.1:{WEIRS[5]}"
     features = tool("FeatureCommand", "--bootstrap-server", at, "describe", "--node-id", "5")
+    theirs = tool("FeatureCommand", "--bootstrap-server", KAFKA, "describe", "--node-id", "1")
+    levels = lambda told: re.findall(r"kraft.version.*FinalizedVersionLevel: (\d+)", told)
+    assert levels(features) == levels(theirs) != [], features + theirs
     assert re.search(r"metadata.version\s+SupportedMinVersion: 3.7-IV0", features), features
     versions = tool("BrokerApiVersionsCommand", "--bootstrap-server", at)
     assert all(f"(id: {node} rack: {rack}" in versions for node, rack in RACKS.items()), versions

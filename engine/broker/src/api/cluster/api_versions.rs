@@ -6,7 +6,7 @@
 use crate::api::rooms::Topics;
 use crate::network::answer::read;
 use crate::network::request::Request;
-use metadata::features::{CONSUMER_GROUPS, FEATURES, KRAFT_VERSION, SHARE_GROUPS, STREAMS_GROUPS};
+use metadata::features::{CONSUMER_GROUPS, FEATURES, SHARE_GROUPS, STREAMS_GROUPS};
 use metadata::image::MetadataImage;
 use model::ErrorCode;
 use wire::WireError;
@@ -39,9 +39,7 @@ fn features_of(image: &MetadataImage) -> (Vec<Feature>, i64) {
         let level = levels.get(name).copied().unwrap_or(0);
         Feature { name: name.to_owned(), min_level, max_level, level }
     };
-    // The level of that one is the quorum's own, and no part of the metadata: it must not be told as off.
-    let known = FEATURES.iter().filter(|(name, ..)| *name != KRAFT_VERSION);
-    (known.map(feature).collect(), *since)
+    (FEATURES.iter().map(feature).collect(), *since)
 }
 
 fn range_of(topics: Topics<'_>, api: &Api) -> Option<ApiVersion> {
