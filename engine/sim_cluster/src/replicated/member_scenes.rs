@@ -219,3 +219,22 @@ fn a_broker_tells_how_the_controllers_know_their_voters() {
         run.visit(async move |_| peer.ask(&ApiVersionsRequest::default(), 4).await.unwrap());
     assert!(told.features.iter().any(|one| one.name == "kraft.version" && one.level == 1));
 }
+
+#[test]
+fn markers_of_one_producer_have_one_result() {
+    let marker = |index| WritableTxnMarker {
+        producer_id: 7,
+        topics: vec![WritableTxnMarkerTopic {
+            name: WIDE.to_owned(),
+            partition_indexes: vec![index],
+        }],
+        ..Default::default()
+    };
+    let (mut run, asked) = (calm(), WriteTxnMarkersRequest { markers: vec![marker(1), marker(0)] });
+    let mut peer = run.peer_of(1);
+    let told: WriteTxnMarkersResponse =
+        run.visit(async move |_| peer.ask(&asked, 1).await.unwrap());
+    let [only] = &told.markers[..] else { panic!("{told:?}") };
+    let errors: Vec<_> = only.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
+    assert_eq!(errors, [ErrorCode::NotLeaderOrFollower.code(), 0]);
+}

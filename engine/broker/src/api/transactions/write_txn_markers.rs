@@ -6,6 +6,7 @@ use crate::network::request::Request;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Marker, Producer, ProducerId};
 use runtime::Slice;
+use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
     TopicErrors, WritableTxnMarker, WritableTxnMarkerResult, WritableTxnMarkerTopic,
@@ -22,14 +23,11 @@ pub(crate) async fn handle(
 ) -> Result<WriteTxnMarkersResponse, WireError> {
     let asked = read::<WriteTxnMarkersRequest>(request)?;
     let image = &partitions.image();
-    let unanswered = |marker: &WritableTxnMarker| WritableTxnMarkerResult {
-        producer_id: marker.producer_id,
-        topics: vec![TopicErrors::default(); marker.topics.len()],
-    };
+    let unanswered = |marker: &WritableTxnMarker| vec![TopicErrors::default(); marker.topics.len()];
     let mut markers: Vec<_> = asked.markers.iter().map(unanswered).collect();
     let (mut begun, mut slice) = (Vec::new(), Slice::begin());
     for (marker, told) in asked.markers.iter().zip(&mut markers) {
-        for (topic, told) in marker.topics.iter().zip(&mut told.topics) {
+        for (topic, told) in marker.topics.iter().zip(told) {
             begun.push(async move { *told = mark(partitions, image, marker, topic).await });
             if begun.len() == AT_A_TIME {
                 runtime::all(std::mem::take(&mut begun)).await;
@@ -38,7 +36,14 @@ pub(crate) async fn handle(
         }
     }
     runtime::all(begun).await;
-    Ok(WriteTxnMarkersResponse { markers })
+    // Apache Kafka's coordinator may name a producer twice, and reads only the last result of each.
+    let mut by_producer: BTreeMap<i64, Vec<TopicErrors>> = BTreeMap::new();
+    for (marker, told) in asked.markers.iter().zip(markers) {
+        by_producer.entry(marker.producer_id).or_default().extend(told);
+        slice.rest().await;
+    }
+    let result = |(producer_id, topics)| WritableTxnMarkerResult { producer_id, topics };
+    Ok(WriteTxnMarkersResponse { markers: by_producer.into_iter().map(result).collect() })
 }
 
 async fn mark(
