@@ -238,3 +238,44 @@ fn markers_of_one_producer_have_one_result() {
     let errors: Vec<_> = only.topics.iter().map(|topic| topic.partitions[0].error_code).collect();
     assert_eq!(errors, [ErrorCode::NotLeaderOrFollower.code(), 0]);
 }
+
+#[test]
+fn transactions_that_a_leader_asks_for_wait_together() {
+    const STATES: &str = "__transaction_state";
+    let mut run = calm();
+    assert!(run.model().create(STATES, 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(200));
+    let (alone, twelve) = run.visit(async |mut leaders| {
+        let mut transactions = Vec::new();
+        for number in 0..13 {
+            let transactional_id = format!("t{number}");
+            let producer = loop {
+                if let Some(producer) = leaders.init(&transactional_id).await {
+                    break producer;
+                }
+            };
+            transactions.push(AddPartitionsToTxnTransaction {
+                transactional_id,
+                producer_id: producer.id.0,
+                producer_epoch: producer.epoch,
+                verify_only: false,
+                topics: vec![AddPartitionsToTxnTopic {
+                    name: WIDE.to_owned(),
+                    partitions: vec![0],
+                }],
+            });
+        }
+        let coordinator = leaders.of(STATES, 0).await.unwrap();
+        let mut time_of = async |transactions| {
+            let asked = AddPartitionsToTxnRequest { transactions, ..Default::default() };
+            let began = runtime::clock::now();
+            let told: AddPartitionsToTxnResponse = coordinator.ask(&asked, 4).await.unwrap();
+            assert!(
+                told.transactions.iter().all(|one| one.topics[0].partitions[0].error_code == 0)
+            );
+            runtime::clock::now().since(began)
+        };
+        (time_of(transactions.split_off(12)).await, time_of(transactions).await)
+    });
+    assert!(twelve < 4 * alone, "{twelve} ns against {alone}");
+}

@@ -19,46 +19,61 @@ use wire::messages::{
 const PRODUCER_FENCED_SINCE: i16 = 2;
 /// From here on the leaders of partitions ask: for producers that write to them.
 const BETWEEN_BROKERS_SINCE: i16 = 4;
+/// So many transactions of a request wait for their commits together: Apache Kafka's leaders ask for all their producers at once.
+const AT_A_TIME: usize = 64;
 
 async fn for_leaders(
     transactions: Transactions<'_>,
     asked: Vec<AddPartitionsToTxnTransaction>,
 ) -> AddPartitionsToTxnResponse {
-    let (mut told, mut slice, image) = (Vec::new(), Slice::begin(), transactions.image());
-    for one in asked {
-        let producer = Producer { id: ProducerId(one.producer_id), epoch: one.producer_epoch };
-        let mut partitions: Vec<(String, i32)> = Vec::new();
-        for topic in &one.topics {
-            partitions.extend(topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
+    let mut told = vec![AddPartitionsToTxnResult::default(); asked.len()];
+    let (mut begun, mut slice) = (Vec::new(), Slice::begin());
+    for (one, told) in asked.into_iter().zip(&mut told) {
+        begun.push(async move { *told = for_leader(transactions, one).await });
+        if begun.len() == AT_A_TIME {
+            runtime::all(std::mem::take(&mut begun)).await;
             slice.rest().await;
         }
-        // What this broker has not heard of yet it could not end: no marker would come there.
-        let is_known = partitions.iter().all(|(topic, index)| image.has(topic, *index));
-        let (count, id) = (partitions.len(), one.transactional_id.clone());
-        let step = transactions.step(&one.transactional_id, move |_, coordinator, now| {
-            if one.verify_only {
-                let verify = |partition| coordinator.verify(&id, producer, partition);
-                return partitions.iter().map(verify).collect();
-            }
-            let version = ClientVersion::V2;
-            vec![coordinator.add_partitions(now, &id, producer, &partitions, version); count]
-        });
-        let stepped = match is_known {
-            true => step.await,
-            false => Err(ErrorCode::UnknownTopicOrPartition),
-        };
-        let results = stepped.unwrap_or_else(|error| vec![Err(error); count]);
-        let mut results = results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None));
-        let mut topics = Vec::new();
-        for topic in &one.topics {
-            let errors = topic.partitions.iter().copied().zip(&mut results);
-            topics.push(TopicErrors::new(&topic.name, errors));
-            slice.rest().await;
-        }
-        let transactional_id = one.transactional_id.clone();
-        told.push(AddPartitionsToTxnResult { transactional_id, topics });
     }
+    runtime::all(begun).await;
     AddPartitionsToTxnResponse { transactions: told, ..Default::default() }
+}
+
+async fn for_leader(
+    transactions: Transactions<'_>,
+    one: AddPartitionsToTxnTransaction,
+) -> AddPartitionsToTxnResult {
+    let (mut slice, image) = (Slice::begin(), transactions.image());
+    let producer = Producer { id: ProducerId(one.producer_id), epoch: one.producer_epoch };
+    let mut partitions: Vec<(String, i32)> = Vec::new();
+    for topic in &one.topics {
+        partitions.extend(topic.partitions.iter().map(|index| (topic.name.clone(), *index)));
+        slice.rest().await;
+    }
+    // What this broker has not heard of yet it could not end: no marker would come there.
+    let is_known = partitions.iter().all(|(topic, index)| image.has(topic, *index));
+    let (count, id) = (partitions.len(), one.transactional_id.clone());
+    let step = transactions.step(&one.transactional_id, move |_, coordinator, now| {
+        if one.verify_only {
+            let verify = |partition| coordinator.verify(&id, producer, partition);
+            return partitions.iter().map(verify).collect();
+        }
+        let version = ClientVersion::V2;
+        vec![coordinator.add_partitions(now, &id, producer, &partitions, version); count]
+    });
+    let stepped = match is_known {
+        true => step.await,
+        false => Err(ErrorCode::UnknownTopicOrPartition),
+    };
+    let results = stepped.unwrap_or_else(|error| vec![Err(error); count]);
+    let mut results = results.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None));
+    let mut topics = Vec::new();
+    for topic in &one.topics {
+        let errors = topic.partitions.iter().copied().zip(&mut results);
+        topics.push(TopicErrors::new(&topic.name, errors));
+        slice.rest().await;
+    }
+    AddPartitionsToTxnResult { transactional_id: one.transactional_id.clone(), topics }
 }
 
 pub(crate) async fn handle(
