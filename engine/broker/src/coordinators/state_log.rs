@@ -31,6 +31,8 @@ use wire::WireError;
 const BATCH_BYTES: usize = 256 * 1024;
 /// A log that could not be read is tried again after so long.
 const RETRY: Duration = Duration::from_secs(5);
+/// In a cluster a request waits so long for a log that is being read: others behind it may be for coordinators that are there.
+const LOADS_WITHIN: Duration = Duration::from_millis(200);
 /// Kafka's `offsets.commit.timeout.ms`.
 const COMMITS_WITHIN: Duration = Duration::from_secs(5);
 
@@ -229,6 +231,11 @@ where
                     false => ErrorCode::CoordinatorNotAvailable,
                 })?;
             owner.check_leads(id).map_err(|_| ErrorCode::NotCoordinator)?;
+            if owner.node.is_member() && !log.is_loaded() {
+                let late_at = Some(clock::now() + LOADS_WITHIN);
+                let loaded = timer::before(late_at, log.until_loaded(&owner)).await;
+                loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
+            }
             body(Rc::clone(&owner), log).await
         })
         .await

@@ -279,3 +279,34 @@ fn transactions_that_a_leader_asks_for_wait_together() {
     });
     assert!(twelve < 4 * alone, "{twelve} ns against {alone}");
 }
+
+#[test]
+fn a_coordinator_that_reads_its_log_for_long_says_so() {
+    const OFFSETS: &str = "__consumer_offsets";
+    let mut run = calm();
+    assert!(run.model().create(OFFSETS, 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(200));
+    let mut peer = run.peer_of(1);
+    run.visit(async move |_| peer.commit(("g", "", -1), (WIDE, 0), 5, 8).await.unwrap());
+    // So that the log is not in its memory.
+    run.restart_with(2, |_| ());
+    run.until_whole_for(Duration::from_millis(200));
+    run.members[1].disk.set_slowness(20_000);
+    run.world.kill(run.members[0].machine);
+    run.wait("another leader", |run| run.model().leader_of(OFFSETS, 0) == Some(BrokerId(2)));
+    let mut peer = run.peer_of(2);
+    run.visit(async move |_| {
+        let group_id = "g".to_owned();
+        let leave = LeaveGroupRequest { group_id: group_id.clone(), ..Default::default() };
+        loop {
+            let told: LeaveGroupResponse = peer.ask(&leave, 0).await.unwrap();
+            match ErrorCode::from_code(told.error_code) {
+                ErrorCode::CoordinatorLoadInProgress => break,
+                other => assert_eq!(other, ErrorCode::NotCoordinator),
+            }
+        }
+        let beat = HeartbeatRequest { group_id, ..Default::default() };
+        let told: HeartbeatResponse = peer.ask(&beat, 0).await.unwrap();
+        assert_eq!(told.error_code, 0, "classic members know no such answer");
+    });
+}

@@ -4,6 +4,7 @@ use crate::api::rooms::Groups;
 use crate::network::answer::read;
 use crate::network::request::Request;
 use access::acl::Operation;
+use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
@@ -17,6 +18,10 @@ pub(crate) async fn handle(
     }
     let group = asked.group_id.clone();
     let beat = groups.step(&group, move |_, c, now| c.heartbeat(now, &asked)).await;
-    let error_code = beat.unwrap_or_else(|error| error).code();
-    Ok(HeartbeatResponse { error_code, ..Default::default() })
+    let error_code = match beat.unwrap_or_else(|error| error) {
+        // As Apache Kafka's: Java's consumer would throw.
+        ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
+        other => other,
+    };
+    Ok(HeartbeatResponse { error_code: error_code.code(), ..Default::default() })
 }

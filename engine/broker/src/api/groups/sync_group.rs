@@ -36,6 +36,11 @@ pub(crate) async fn handle(
     let response = match step.await {
         Ok(Answer::Sync(response)) => response,
         Ok(Answer::Join(_)) => unreachable!("a sync is answered as one"),
+        // Java's consumer would throw; so it joins again.
+        Err(ErrorCode::CoordinatorLoadInProgress) => SyncGroupResponse {
+            error_code: ErrorCode::RebalanceInProgress.code(),
+            ..Default::default()
+        },
         Err(error) => SyncGroupResponse { error_code: error.code(), ..Default::default() },
     };
     Ok(response)
