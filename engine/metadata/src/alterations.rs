@@ -16,7 +16,8 @@ pub const RESOURCE_BROKER: i8 = 4;
 /// For groups.
 pub const RESOURCE_GROUP: i8 = 32;
 
-const SET: i8 = 0;
+/// The change that gives a setting a value.
+pub const SET: i8 = 0;
 /// The change that takes a setting back.
 pub const DELETE: i8 = 1;
 const APPEND: i8 = 2;
@@ -137,11 +138,7 @@ pub fn replace(
     Ok(())
 }
 
-/// Whether changes can be asked for so, whatever is set (IncrementalAlterConfigs).
-///
-/// # Errors
-/// A setting is named twice, lacks its value, or is no list that could be added to.
-pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result<(), Refusal> {
+fn check_named(changes: &[IncrementalConfig]) -> Result<(), Refusal> {
     if let Some(name) = first_repeated(changes.iter().map(|change| &change.name)) {
         return Err((ErrorCode::InvalidRequest, format!("{name} is named twice")));
     }
@@ -149,12 +146,63 @@ pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result
     if let Some(change) = changes.iter().find(needs_value) {
         return Err((ErrorCode::InvalidRequest, format!("{} has no value", change.name)));
     }
+    Ok(())
+}
+
+/// Whether changes can be asked for so, whatever is set (IncrementalAlterConfigs).
+///
+/// # Errors
+/// A setting is named twice, lacks its value, or is no list that could be added to.
+pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result<(), Refusal> {
+    check_named(changes)?;
     for change in changes.iter().filter(|c| matches!(c.config_operation, APPEND | SUBTRACT)) {
         let name = &change.name;
         let invalid = |why: String| (ErrorCode::InvalidConfig, why);
         let setting = setting_of(resource_type, name).map_err(invalid)?;
         if !matches!(setting.kind, Kind::Words(_) | Kind::Replicas) {
             return Err(invalid(format!("{name} is no list: it can be set or deleted")));
+        }
+    }
+    Ok(())
+}
+
+/// Of records and offsets, and read at a start only, by Apache Kafka's brokers too: who sets one must not believe that it holds.
+const READ_AT_START: [&str; 5] = [
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.roll.hours",
+    "offsets.retention.minutes",
+    "auto.create.topics.enable",
+];
+
+/// Whether changes may go on to controllers. Apache Kafka's leave this to brokers: they take a change without a value for a
+/// deletion, and keep whatever is set on brokers, also what they cannot read themselves.
+///
+/// # Errors
+/// A setting is named twice, lacks its value, has no such value, or does not change while brokers run.
+pub fn check_for_controllers(
+    resource_type: i8,
+    changes: &[IncrementalConfig],
+) -> Result<(), Refusal> {
+    check_named(changes)?;
+    let is_set = |change: &&IncrementalConfig| matches!(change.config_operation, SET | APPEND);
+    for change in changes.iter().filter(is_set).filter(|_| resource_type == RESOURCE_BROKER) {
+        let (name, value) = (change.name.as_str(), change.value.as_deref().unwrap_or_default());
+        let invalid = |why: &str| (ErrorCode::InvalidConfig, format!("{name}={value:?}: {why}"));
+        // Where Apache Kafka's brokers have other bounds theirs count: this one takes the nearest.
+        let within = |min, max| Kind::Number(min, max).read(value).map_err(|why| invalid(&why));
+        match name {
+            "message.max.bytes" => drop(within(0, i32::MAX.into())?),
+            "log.segment.bytes" => drop(within(1 << 20, i32::MAX.into())?),
+            "log.retention.ms" if within(i64::MIN, i64::MAX)? == "0" => {
+                return Err(invalid("it is -1, or 1 at least"));
+            }
+            "log.retention.ms" => {}
+            _ if setting_of(resource_type, name).is_ok() || READ_AT_START.contains(&name) => {
+                read_setting(resource_type, name, value)?;
+            }
+            // It may be one of Kafka's own.
+            _ => {}
         }
     }
     Ok(())

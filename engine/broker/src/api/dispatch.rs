@@ -4,7 +4,7 @@ use crate::api::rooms::{Groups, Partitions, Shares, Topics, Transactions};
 use crate::api::{
     cluster, configs, data, groups, refused, security, shares, streams, topics, transactions,
 };
-use crate::cluster::forward;
+use crate::cluster::{forward, forward_configs};
 use crate::network::answer::{AnswerSize, Outcome, respond};
 use crate::network::request::{Request, ResponseTo};
 use crate::shard::shard::Shard;
@@ -30,6 +30,12 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             let to = request.response_to();
             let synced = Box::pin(groups::sync_group::handle(Groups(&shard), request)).await;
             synced.map(|response| respond(&shard, to, &response))
+        }
+        ApiKey::AlterConfigs if forward::goes_on(&shard, key) => {
+            Box::pin(forward_configs::whole(&shard, &request)).await
+        }
+        ApiKey::IncrementalAlterConfigs if forward::goes_on(&shard, key) => {
+            Box::pin(forward_configs::incremental(&shard, &request)).await
         }
         other if forward::goes_on(&shard, other) => {
             Ok(Box::pin(forward::forward(&shard, other, &request)).await)

@@ -8,6 +8,7 @@ pub(crate) mod brought;
 mod controllers;
 mod directories;
 pub(crate) mod forward;
+pub(crate) mod forward_configs;
 mod in_sync;
 mod member;
 mod observer;

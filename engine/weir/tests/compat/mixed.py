@@ -210,6 +210,33 @@ def check_coordinators():
             until(f"one coordinator of name-{number * 7919}, {kind}", agree)
 
 
+def check_settings():
+    """A Weir refuses the changes of settings that Kafka's broker keeps from the controller, and hands on the others."""
+    topic, brokers = (2, TOPIC), (4, "")
+    text = lambda value: b"\xff\xff" if value is None else struct.pack(">h", len(value)) + value.encode()
+
+    def refused(port, *changes):
+        """The kinds of resources that are (IncrementalAlterConfigs 0). Nothing is changed."""
+        request = struct.pack(">hhihi", 44, 0, 1, -1, len(changes))
+        for (kind, name), setting, value in changes:
+            request += bytes([kind]) + text(name) + struct.pack(">i", 1) + text(setting) + b"\0" + text(value)
+        rest, told = exchange(port, request + b"\1")[12:], {}
+        while rest:
+            error, message_bytes = struct.unpack(">hh", rest[:4])
+            rest = rest[4 + max(message_bytes, 0) :]
+            told[rest[0]], rest = bool(error), rest[3 + rest[2] :]
+        return told
+
+    wrong = [("min.insync.replicas", "two"), ("log.retention.ms", "0"), ("log.retention.hours", "720"), ("log.retention.minutes", "9")]
+    wrong += [("log.roll.hours", "9"), ("offsets.retention.minutes", "9"), ("auto.create.topics.enable", "false"), ("log.segment.bytes", "2048")]
+    for port in [int(KAFKA.rsplit(":", 1)[1]), WEIRS[5]]:
+        for change in wrong:
+            assert refused(port, (brokers, *change), (topic, "retention.ms", "9")) == {4: True, 2: False}, (port, change)
+        assert refused(port, (topic, "retention.ms", None)) == {2: True}, port
+        for change in [("log.retention.ms", "9"), ("message.max.bytes", "104857600"), ("log.segment.bytes", "2000000000")]:
+            assert refused(port, (brokers, *change)) == {4: False}, (port, change)
+
+
 def hand_over_groups():
     """Members stay, with what they have, while their coordinators go from Kafka to Weir and back: each reads the other's records."""
     ports, members, had = WEIRS | {1: int(KAFKA.rsplit(":", 1)[1])}, [], {}
@@ -498,7 +525,8 @@ def main():
         thread.start()
 
     check_coordinators()
-    say("all brokers name the same coordinators")
+    check_settings()
+    say("all brokers name the same coordinators, and refuse the same settings")
     for there, what in [([5], "to Weir"), ([6, 1], "to both"), ([1], "back to Kafka")]:
         reassign("moved", {0: there, 1: there}, "--execute")
         def is_moved():

@@ -1,0 +1,72 @@
+//! Changes of settings on their way to controllers: what Apache Kafka's brokers refuse is refused here, too.
+
+use crate::cluster::forward::forward;
+use crate::network::answer::{Outcome, read, respond};
+use crate::network::request::Request;
+use crate::shard::shard::Shard;
+use metadata::alterations::{SET, check_for_controllers};
+use runtime::buffer::SharedBytes;
+use std::rc::Rc;
+use wire::header::read_response_header;
+use wire::messages::{
+    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse, AlterableConfig,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, Message,
+};
+use wire::{ApiKey, WireError};
+
+/// Hands on the resources whose changes may be, and adds the refusals of the others to the answer.
+macro_rules! checked {
+    ($name:ident: $request:ident => $response:ident, $key:ident, $changes:expr) => {
+        pub(crate) async fn $name(
+            shard: &Rc<Shard>,
+            request: &Request,
+        ) -> Result<Outcome, WireError> {
+            let (mut asked, mut refused) = (read::<$request>(request)?, Vec::new());
+            asked.resources.retain(|one| {
+                let checked = check_for_controllers(one.resource_type, &$changes(&one.configs));
+                let Err((error, why)) = checked else { return true };
+                refused.push(AlterConfigsResourceResponse {
+                    error_code: error.code(),
+                    error_message: Some(why),
+                    resource_type: one.resource_type,
+                    resource_name: one.resource_name.clone(),
+                });
+                false
+            });
+            if refused.is_empty() {
+                return Ok(forward(shard, ApiKey::$key, request).await);
+            }
+            let mut answer = $response::default();
+            if !asked.resources.is_empty() {
+                let frame = match forward(shard, ApiKey::$key, &with_body(request, &asked)).await {
+                    Outcome::Respond(frame) => frame,
+                    other => return Ok(other),
+                };
+                let (_, mut body) =
+                    read_response_header(&frame[0][4..], ApiKey::$key, request.version)?;
+                answer = Message::decode(&mut body, request.version)?;
+            }
+            answer.responses.extend(refused);
+            Ok(respond(shard, request.response_to(), &answer))
+        }
+    };
+}
+
+checked!(whole: AlterConfigsRequest => AlterConfigsResponse, AlterConfigs, as_changes);
+checked!(
+    incremental: IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse,
+    IncrementalAlterConfigs, Vec::as_slice
+);
+
+fn as_changes(configs: &[AlterableConfig]) -> Vec<IncrementalConfig> {
+    let set =
+        |AlterableConfig { name, value }| IncrementalConfig { name, config_operation: SET, value };
+    configs.iter().cloned().map(set).collect()
+}
+
+/// The same request with another body.
+fn with_body(request: &Request, body: &impl Message) -> Request {
+    let mut payload = request.payload[..request.body_at as usize].to_vec();
+    body.encode(&mut payload, request.version);
+    Request { payload: SharedBytes::copy_of(&payload), ..request.clone() }
+}
