@@ -457,6 +457,23 @@ fn topics_are_followed_by_name_and_by_pattern() {
 }
 
 #[test]
+fn the_log_says_what_a_pattern_matches_while_somebody_has_it() {
+    let mut room = Room::new(BOTH_WAYS);
+    let asked = ConsumerGroupHeartbeatRequest {
+        subscribed_topic_names: None,
+        subscribed_topic_regex: Some("t.*".to_owned()),
+        ..joining("one", None)
+    };
+    room.ask(&asked);
+    let is_it = |record: &&LogRecord| record.key == b"\0\x10\0\x01g\0\x03t.*";
+    let last = |room: &Room| room.log.iter().rfind(is_it).unwrap().value.clone();
+    assert_eq!(last(&room), Some([&b"\0\0\x02\x02t"[..], &[0; 17]].concat()));
+    room.restart();
+    room.ask(&ConsumerGroupHeartbeatRequest { member_epoch: -1, ..asked });
+    assert_eq!(last(&room), None);
+}
+
+#[test]
 fn offsets_are_committed_by_whoever_has_the_partition() {
     let mut room = Room::new(BOTH_WAYS);
     let mut one = room.join("one", None);

@@ -15,6 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// From this version of OffsetCommit on members of the consumer protocol may use it.
 const COMMIT_SINCE: i16 = 9;
+/// So much is told of the patterns of a group with each assignment. Members of others give up their partitions once, if the
+/// group goes to Apache Kafka.
+const PATTERN_BYTES_MAX: usize = 64 * 1024;
 
 /// A group.
 #[derive(Debug, Default)]
@@ -38,7 +41,7 @@ pub(crate) struct ConsumerGroup {
     pub(crate) assigns_at: u64,
     /// Since when nobody is in it, as far as is known (milliseconds since the Unix epoch).
     pub(crate) empty_since: i64,
-    /// Keys that only other software writes, and that end with the group.
+    /// Keys that only other software reads, and that end with the group.
     pub(crate) foreign: BTreeSet<Vec<u8>>,
 }
 
@@ -201,6 +204,53 @@ impl ConsumerGroup {
             }
         }
         wanted
+    }
+
+    /// Tells the log what patterns match: without that Apache Kafka's coordinator takes their partitions away at first.
+    pub(crate) fn tell_patterns(
+        &mut self,
+        id: &str,
+        patterns: &Patterns,
+        out: &mut Vec<LogRecord>,
+    ) {
+        let mut by_pattern: BTreeMap<&str, Vec<&Member>> = BTreeMap::new();
+        for member in self.members.values().filter(|member| !member.metadata.pattern.is_empty()) {
+            by_pattern.entry(&member.metadata.pattern).or_default().push(member);
+        }
+        let (mut told, mut bytes) = (BTreeSet::new(), 0);
+        for (pattern, members) in by_pattern {
+            let Some(matched) = patterns.matched(pattern) else { continue };
+            bytes +=
+                id.len() + pattern.len() + matched.iter().map(|name| name.len() + 2).sum::<usize>();
+            if bytes > PATTERN_BYTES_MAX || pattern.len() > i16::MAX as usize {
+                break;
+            }
+            // There all members of a pattern get the same topics.
+            let unseen: BTreeSet<_> =
+                members.iter().flat_map(|member| member.unseen.iter()).collect();
+            let seen: Vec<_> = matched.iter().filter(|name| !unseen.contains(name)).collect();
+            let record = records::pattern(id, pattern, &seen);
+            told.insert(record.key.clone());
+            out.push(record);
+        }
+        self.end_patterns_but(&told, out);
+        self.foreign.append(&mut told);
+    }
+
+    /// Ends those records of patterns that nobody has any more: at Apache Kafka they would keep offsets from expiring.
+    pub(crate) fn end_unused_patterns(&mut self, id: &str, out: &mut Vec<LogRecord>) {
+        if !self.foreign.is_empty() {
+            let used: BTreeSet<_> =
+                self.members.values().map(|one| &one.metadata.pattern).collect();
+            let fitting = used.into_iter().filter(|pattern| pattern.len() <= i16::MAX as usize);
+            let keys = fitting.map(|pattern| records::pattern(id, pattern, &[]).key).collect();
+            self.end_patterns_but(&keys, out);
+        }
+    }
+
+    fn end_patterns_but(&mut self, keys: &BTreeSet<Vec<u8>>, out: &mut Vec<LogRecord>) {
+        let is_over = |key: &Vec<u8>| records::is_of_pattern(key) && !keys.contains(key);
+        out.extend(self.foreign.extract_if(.., is_over).map(|key| LogRecord { key, value: None }));
     }
 
     /// Whether a member is subscribed to a topic.

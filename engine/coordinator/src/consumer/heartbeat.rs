@@ -248,6 +248,7 @@ impl ConsumerGroup {
             self.topics_hash = hash;
             effects.records.push(records::epoch(id, self.epoch, hash));
         }
+        self.tell_patterns(id, patterns, &mut effects.records);
         for member_id in self.assign(default, patterns, topics) {
             effects.records.push(records::target(id, &member_id, self.target_of(&member_id)));
         }
@@ -442,6 +443,7 @@ impl GroupCoordinator {
             group.remove(member_id);
             self.effects.records.extend(records::ends_of_member(id, member_id));
         }
+        group.end_unused_patterns(id, &mut self.effects.records);
         if group.members.is_empty() {
             group.empty_since = now.unix_ms;
         } else if group.is_classic() && self.close_consumer_group(now, id, topics) {

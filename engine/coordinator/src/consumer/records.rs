@@ -24,7 +24,7 @@ pub(crate) enum Key {
     Target { group: String, member_id: String },
     /// What a member has.
     Current { group: String, member_id: String },
-    /// Of the group, and written by other software alone: its topics' metadata (key 4), a resolved pattern (16).
+    /// Of the group, and read by other software alone: its topics' metadata (key 4), a resolved pattern (16).
     Foreign { group: String, key: Vec<u8> },
 }
 
@@ -67,6 +67,21 @@ const ASSIGNMENT_EPOCH: i16 = 6;
 const TARGET: i16 = 7;
 const CURRENT: i16 = 8;
 const PATTERN: i16 = 16;
+
+/// The topics of a pattern. Without version and time: Apache Kafka's coordinator goes on with them, and matches anew at once.
+pub(crate) fn pattern(group: &str, pattern: &str, topics: &[&String]) -> LogRecord {
+    record(key_of(PATTERN, group, Some(pattern)), |out| {
+        put_count(out, Some(topics.len()), true);
+        topics.iter().for_each(|topic| put_string(out, Some(topic), true));
+        out.extend_from_slice(&[0; 16]);
+        put_no_tags(out, true);
+    })
+}
+
+/// Whether a key is that of such a record.
+pub(crate) fn is_of_pattern(key: &[u8]) -> bool {
+    key.starts_with(&PATTERN.to_be_bytes())
+}
 
 fn key_bytes(key: &Key) -> Vec<u8> {
     let (number, group, member_id) = match key {

@@ -7,8 +7,8 @@ import socket
 import struct
 
 ABSENT, NO_TAGS, NO_STRUCT = b"\x00", b"\x00", b"\xff"
-# Key and version of the heartbeat of each.
-KINDS = {"consumer": (68, 1), "share": (76, 1), "streams": (88, 0)}
+# Key and version of the heartbeat of each. "pattern" is a consumer that subscribes by one.
+KINDS = {"consumer": (68, 1), "pattern": (68, 1), "share": (76, 1), "streams": (88, 0)}
 
 
 def text(value):
@@ -41,6 +41,8 @@ class Member:
             return ABSENT + said(topics)
         if self.kind == "consumer":
             return ABSENT * 2 + timeout + said(topics) + ABSENT * 2 + said(array())
+        if self.kind == "pattern":
+            return ABSENT * 2 + timeout + ABSENT + said(text(f"{self.topic[:-1]}.")) + ABSENT + said(array())
         topology = b"\x01" + struct.pack(">i", 0) + array(text("0") + topics + array() * 5 + NO_TAGS) + NO_TAGS
         first = struct.pack(">i", 0) + ABSENT * 2 + timeout + said(topology, NO_STRUCT) + said(array()) * 3
         return first + said(text("process")) + NO_STRUCT + said(array()) + ABSENT * 2 + b"\x00"
