@@ -362,7 +362,7 @@ async fn read_state(
     let state = share_coordinator::read(owner, &key, leader_epoch).await?;
     if state.is_none() && owner.image().has_peers() {
         // The group may be older than the cluster.
-        check_is_group(owner, &shared.group).await?;
+        check_is_wanted(owner, &shared.group, id).await?;
     }
     let state = state.unwrap_or(ShareState { start_offset: -1, ..Default::default() });
     let rules = rules_of(owner, &shared.group);
@@ -385,8 +385,13 @@ async fn read_state(
     Ok((SharePartition::new(start), state.state_epoch))
 }
 
-/// Whether there is such a share group, wherever its coordinator is.
-async fn check_is_group(owner: &Rc<Shard>, group: &str) -> Result<(), ErrorCode> {
+/// Whether a member of such a share group wants this partition's topic, wherever its coordinator is: else nothing would ever
+/// delete the state.
+async fn check_is_wanted(
+    owner: &Rc<Shard>,
+    group: &str,
+    id: TopicPartition,
+) -> Result<(), ErrorCode> {
     let (home, name) = (partition_for_group(owner, group).await?, group.to_owned());
     let described = match leader_elsewhere(owner, home) {
         None => {
@@ -401,8 +406,12 @@ async fn check_is_group(owner: &Rc<Shard>, group: &str) -> Result<(), ErrorCode>
             answer.await.ok().and_then(|mut answer| answer.groups.pop())
         }
     };
-    match ErrorCode::from_code(described.ok_or(ErrorCode::CoordinatorNotAvailable)?.error_code) {
-        ErrorCode::None => Ok(()),
+    let (described, image) = (described.ok_or(ErrorCode::CoordinatorNotAvailable)?, owner.image());
+    let name = image.by_id.get(&id.topic_id).map(|topic| &*topic.name);
+    let mut wanted = described.members.iter().flat_map(|member| &member.subscribed_topic_names);
+    match ErrorCode::from_code(described.error_code) {
+        ErrorCode::None if wanted.any(|topic| Some(topic.as_str()) == name) => Ok(()),
+        ErrorCode::None => Err(ErrorCode::GroupIdNotFound),
         error => Err(error),
     }
 }

@@ -361,6 +361,26 @@ fn who_is_in_no_share_group_leaves_no_state_at_any_leader() {
 }
 
 #[test]
+fn a_share_group_leaves_no_state_of_a_topic_that_it_does_not_want() {
+    let mut run = calm_with_share_groups();
+    run.visit(async |mut leaders| {
+        let join = ShareGroupHeartbeatRequest {
+            group_id: "g".to_owned(),
+            member_id: "a".to_owned(),
+            subscribed_topic_names: Some(vec!["absent".to_owned()]),
+            ..Default::default()
+        };
+        let coordinator = leaders.coordinator_of(GROUP_KEY, "g").await.unwrap();
+        let told: ShareGroupHeartbeatResponse = coordinator.ask(&join, 1).await.unwrap();
+        assert_eq!(told.error_code, 0);
+        for index in 0..3 {
+            given_to(&mut leaders, "a", TopicId::from_random([1; 16]), index).await;
+        }
+        assert_eq!(leaders.end_of("__share_group_state", 0).await, 0);
+    });
+}
+
+#[test]
 fn two_go_on_after_a_power_cut_of_all() {
     let mut run = calmed(Run::new(0, true));
     run.visit(async |mut leaders| {
