@@ -58,7 +58,14 @@ pub(crate) async fn read(
             ..Default::default()
         }))
     };
-    patiently(shard, key, async || known_here(shard, key).await, there).await
+    let local = async || {
+        let asked = key.clone();
+        let read = move |_: Here<'_>, states: &mut ShareStates, now| {
+            states.read_for(now, &asked, leader_epoch)
+        };
+        step_at::<ShareStates, _>(shard, &key.to_string(), read).await
+    };
+    patiently(shard, key, local, there).await
 }
 
 /// Where a group is in a partition, without what it has in work there.
@@ -223,7 +230,11 @@ async fn patiently<T>(
         let answered = match leader_elsewhere(shard, home) {
             None => here().await,
             Some(NOBODY) => Err(ErrorCode::CoordinatorNotAvailable),
-            Some(broker) => there(broker).await,
+            Some(broker) => there(broker).await.map_err(|error| match error {
+                // So one of Apache Kafka says that it has not heard of the partition yet. A consumer that heard it would end.
+                ErrorCode::UnknownTopicOrPartition => ErrorCode::CoordinatorLoadInProgress,
+                other => other,
+            }),
         };
         let passes = matches!(
             answered,

@@ -28,9 +28,8 @@ pub struct ShareStateUpdate {
 impl ShareState {
     /// What is said now takes the place of what was said of the same offsets.
     fn merge(&mut self, start_offset: i64, batches: &[DeliveryBatch]) {
-        if start_offset >= 0 {
-            self.start_offset = start_offset;
-        }
+        // A write that comes late must not bring back what is done.
+        self.start_offset = self.start_offset.max(start_offset);
         let mut all: BTreeMap<i64, DeliveryBatch> =
             self.batches.drain(..).map(|batch| (batch.first_offset, batch)).collect();
         for batch in batches.iter().filter(|batch| batch.first_offset <= batch.last_offset) {
@@ -102,6 +101,20 @@ impl ShareStates {
         self.states.get(key)
     }
 
+    /// The same, for who leads the partition in this epoch: whoever led before changes nothing from now on.
+    pub fn read_for(
+        &mut self,
+        now: Now,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+    ) -> Option<ShareState> {
+        let state = self.states.get(key)?.clone();
+        if leader_epoch > state.leader_epoch {
+            self.store(now, key, ShareState { leader_epoch, ..state.clone() });
+        }
+        Some(state)
+    }
+
     fn store(&mut self, now: Now, key: &SharePartitionKey, mut state: ShareState) {
         state.snapshot_epoch = state.snapshot_epoch.saturating_add(1);
         self.records.push(snapshot(key, &state, now.unix_ms));
@@ -111,9 +124,11 @@ impl ShareStates {
     /// Begins a state anew: `start_offset` -1 leaves it to whoever leads the partition.
     pub fn initialize(&mut self, now: Now, key: &SharePartitionKey, epoch: i32, start_offset: i64) {
         let known = self.states.get(key);
+        // It never goes down: Apache Kafka's coordinator would go by the highest in the log, and refuse every write.
+        let higher = known.map(|known| known.state_epoch).filter(|known| *known > epoch);
         let state = ShareState {
             snapshot_epoch: known.map_or(0, |known| known.snapshot_epoch),
-            state_epoch: epoch,
+            state_epoch: higher.map_or(epoch, |higher| higher.saturating_add(1)),
             leader_epoch: known.map_or(-1, |known| known.leader_epoch),
             start_offset,
             completed: 0,
@@ -223,6 +238,7 @@ mod tests {
         let all = [batch(10, 11, 0), batch(12, 14, 2), batch(15, 17, 0), batch(18, 22, 4)];
         assert_eq!(states.read(&key()).unwrap().batches, all);
         states.write(NOW, &key(), &update(13, &[])).unwrap();
+        states.write(NOW, &key(), &update(11, &[])).unwrap();
         let state = states.read(&key()).unwrap();
         assert_eq!((state.start_offset, state.batches[0]), (13, batch(13, 14, 2)));
         let many: Vec<_> = (0..=BATCHES_MAX as i64).map(|at| batch(30 + at, 30 + at, 2)).collect();
@@ -256,5 +272,9 @@ mod tests {
         assert_eq!(states.write(NOW, &key(), &by(3, 4)), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(states.replace(NOW, &key(), by(3, 4)), Err(ErrorCode::FencedLeaderEpoch));
         assert_eq!(states.read(&key()).unwrap().leader_epoch, 5);
+        states.read_for(NOW, &key(), 6).unwrap();
+        assert_eq!(states.write(NOW, &key(), &by(3, 5)), Err(ErrorCode::FencedLeaderEpoch));
+        states.initialize(NOW, &key(), 1, 0);
+        assert_eq!(states.write(NOW, &key(), &by(3, 6)), Err(ErrorCode::FencedStateEpoch));
     }
 }

@@ -381,6 +381,19 @@ fn a_share_group_leaves_no_state_of_a_topic_that_it_does_not_want() {
 }
 
 #[test]
+fn changes_of_one_share_state_in_one_request_fail_together() {
+    let mut run = calm_with_share_groups();
+    let by = |leader_epoch| WriteStatePartition { leader_epoch, ..Default::default() };
+    let (topic_id, partitions) = (TopicId::from_random([1; 16]), vec![by(5), by(4)]);
+    let topics = vec![WriteStateTopic { topic_id, partitions }];
+    let write = WriteShareGroupStateRequest { group_id: "g".to_owned(), topics };
+    let told: WriteShareGroupStateResponse = run.visit(async move |mut leaders| {
+        leaders.of("__share_group_state", 0).await.unwrap().ask(&write, 1).await.unwrap()
+    });
+    assert_eq!(told.results[0].partitions[0].error_code, ErrorCode::FencedLeaderEpoch.code());
+}
+
+#[test]
 fn two_go_on_after_a_power_cut_of_all() {
     let mut run = calmed(Run::new(0, true));
     run.visit(async |mut leaders| {

@@ -22,7 +22,9 @@ pub(crate) async fn handle(
         let mut partitions = Vec::new();
         for one in topic.partitions {
             let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
-            let found = shares.step(key, |states, key, _| states.read(key).cloned()).await;
+            let found = shares
+                .step(key, move |states, key, now| states.read_for(now, key, one.leader_epoch))
+                .await;
             let shown = shown(one.partition, found);
             size.add(40 + 20 * shown.state_batches.len()).await?;
             partitions.push(shown);

@@ -5,6 +5,7 @@ use crate::network::answer::read;
 use crate::network::request::Request;
 use coordinator::{DeliveryBatch, ShareStateUpdate};
 use model::ErrorCode;
+use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
     ShareStatePartitionResult, ShareStateTopicResult, WriteShareGroupStateRequest,
@@ -18,10 +19,9 @@ pub(crate) async fn handle(
     let asked = read::<WriteShareGroupStateRequest>(request)?;
     let mut results = Vec::new();
     for topic in asked.topics {
-        let mut partitions = Vec::new();
-        for one in topic.partitions {
+        let mut failed = BTreeMap::new();
+        for one in &topic.partitions {
             let key = Shares::key(&asked.group_id, topic.topic_id, one.partition);
-            let partition = one.partition;
             let batches = one.state_batches.iter().map(|batch| DeliveryBatch {
                 first_offset: batch.first_offset,
                 last_offset: batch.last_offset,
@@ -36,14 +36,18 @@ pub(crate) async fn handle(
                 batches: batches.collect(),
             };
             let step = shares.keep(key, move |states, key, now| states.write(now, key, &update));
-            let done = step.await.flatten();
-            let error = done.err();
-            partitions.push(ShareStatePartitionResult {
-                partition,
-                error_code: error.unwrap_or(ErrorCode::None).code(),
-                error_message: error.map(|error| error.meaning().to_owned()),
-            });
+            failed.extend(step.await.flatten().err().map(|error| (one.partition, error)));
         }
+        // Apache Kafka's leaders name a partition once for each change, and take its first result for that of all.
+        let result = |partition| {
+            let error = failed.get(&partition);
+            ShareStatePartitionResult {
+                partition,
+                error_code: error.unwrap_or(&ErrorCode::None).code(),
+                error_message: error.map(|error| error.meaning().to_owned()),
+            }
+        };
+        let partitions = topic.partitions.iter().map(|one| one.partition).map(result).collect();
         results.push(ShareStateTopicResult { topic_id: topic.topic_id, partitions });
     }
     Ok(WriteShareGroupStateResponse { results })
