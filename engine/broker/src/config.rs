@@ -87,6 +87,7 @@ pub struct Config {
     pub offsets_check_ms: u64,
     pub share_sessions_max: usize,
     pub share_states_partitions: i32,
+    pub share_states_prune_ms: u64,
     pub cleaner_backoff_ms: u64,
     /// Per shard, while it compacts.
     pub cleaner_map_bytes: usize,
@@ -152,6 +153,7 @@ impl Config {
             offsets_check_ms: number("offsets.retention.check.interval.ms") as u64,
             share_sessions_max: number("group.share.max.share.sessions") as usize,
             share_states_partitions: number("share.coordinator.state.topic.num.partitions") as i32,
+            share_states_prune_ms: number("share.coordinator.state.topic.prune.interval.ms") as u64,
             cleaner_backoff_ms: number("log.cleaner.backoff.ms") as u64,
             cleaner_map_bytes: number("log.cleaner.dedupe.buffer.size") as usize,
             clamps_replication: values.flag("weir.clamp.replication.factor"),

@@ -262,6 +262,8 @@ settings! {
     "As offsets.topic.replication.factor, of __share_group_state";
     "share.coordinator.state.topic.min.isr" = "2", Int("N", 1, 32_767),
     "min.insync.replicas of __share_group_state when a member of a cluster has it made";
+    "share.coordinator.state.topic.prune.interval.ms" = "300000", Int("MS", 1, INT_MAX),
+    "Where __share_group_state is not compacted, as in a cluster, what is not needed of it is deleted so often";
     "weir.groups.per.partition.max" = "10000", Int("N", 1, INT_MAX),
     "The most groups in one partition of __consumer_offsets; further ones are refused";
     "transaction.state.log.num.partitions" = "50", Int("N", 1, 10_000),

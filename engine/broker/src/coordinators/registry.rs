@@ -1,7 +1,7 @@
 //! The coordinators there are: which state follows from which internal topic, and who looks after it.
 
 use crate::coordinators::groups::{self, GroupLog};
-use crate::coordinators::share_states::ShareStateLog;
+use crate::coordinators::share_states::{self, ShareStateLog};
 use crate::coordinators::transactions::{self, TransactionLog};
 use crate::shard::shard::{FollowerKind, Shard};
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};
@@ -23,8 +23,7 @@ pub(crate) const FOLLOWERS: &[FollowerKind] = &[
     FollowerKind {
         topic: SHARE_STATES_TOPIC,
         begin: |shard, hosted| ShareStateLog::new(shard, hosted),
-        // Nothing of it is due by itself.
-        look_after: |_| Box::pin(async {}),
+        look_after: |shard| Box::pin(share_states::look_after(shard)),
     },
 ];
 

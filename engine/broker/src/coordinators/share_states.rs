@@ -2,10 +2,12 @@
 
 use crate::coordinators::state_log::{Here, Machine, Records, StateLog, Written};
 use crate::shard::shard::Shard;
-use coordinator::{Now, ShareStates, read_share_state_record};
+use coordinator::{Now, ShareStateRecord, ShareStates, read_share_state_record};
 use metadata::topic_settings::SHARE_STATES_TOPIC;
 use model::{LeaderEpoch, Marker, ProducerId};
+use runtime::timer;
 use std::rc::Rc;
+use std::time::Duration;
 use wire::WireError;
 
 /// The states of one partition of `__share_group_state`.
@@ -31,8 +33,12 @@ impl Machine for ShareStates {
         value: Option<&[u8]>,
         _: Option<ProducerId>,
     ) -> Result<(), WireError> {
-        Self::replay(self, read_share_state_record(key, value)?);
-        Ok(())
+        let (record, read) = match read_share_state_record(key, value) {
+            Ok(record) => (record, Ok(())),
+            Err(error) => (ShareStateRecord::Unknown, Err(error)),
+        };
+        Self::replay(self, record);
+        read
     }
 
     fn on_marker(&mut self, _: Marker) {}
@@ -68,4 +74,31 @@ impl Machine for ShareStates {
     }
 
     fn on_unloaded(_: &ShareStateLog) {}
+}
+
+/// Where the topic is not compacted, as in a cluster: writes all states once more from time to time, and deletes what is before.
+pub(crate) async fn look_after(shard: Rc<Shard>) {
+    let every = Duration::from_millis(shard.node.config.share_states_prune_ms);
+    loop {
+        timer::sleep(every).await;
+        for log in shard.followers::<ShareStateLog>() {
+            let hosted = log.hosted();
+            let topic = shard.image().by_id.get(&hosted.id.topic_id).cloned();
+            if topic.is_none_or(|topic| topic.compaction.is_some()) {
+                continue;
+            }
+            let restated = log.run(&shard, |_, states, now| {
+                let (start, end) = (hosted.log.log_start(), hosted.log.log_end());
+                let is_long = end.since(start) > 2 * states.count() as i64;
+                (is_long && states.restate(now)).then_some(end)
+            });
+            // Only once that is committed. What fails is told, and done the next time.
+            if let Ok(Some(end)) = restated.await
+                && log.is_loaded()
+                && hosted.delete_records(Some(end)).await.is_ok()
+            {
+                hosted.wake_copies(&*shard);
+            }
+        }
+    }
 }

@@ -13,6 +13,7 @@ use crate::shard::shard::{Follower, Shard};
 use coordinator::{LogRecord, Now};
 use metadata::changes::NewTopic;
 use metadata::image::{MetadataImage, TopicImage};
+use metadata::topic_settings::SHARE_STATES_TOPIC;
 use model::{
     BatchBuilder, Compression, ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId,
     RecordBatch, TopicName, TopicPartition,
@@ -179,15 +180,20 @@ pub(crate) async fn partition_for<M: Machine>(
         return Err(ErrorCode::PolicyViolation);
     }
     if shard.image().topic(M::TOPIC).is_none() {
-        let settings = [
-            ("cleanup.policy", "compact"),
-            ("compression.type", "producer"),
-            ("segment.bytes", SEGMENT_BYTES),
-        ];
+        let kept: &[_] = match M::TOPIC == SHARE_STATES_TOPIC && shard.node.is_member() {
+            // Apache Kafka's coordinators write only what changed, under one key: compaction would lose it.
+            true => {
+                &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")]
+            }
+            false => &[("cleanup.policy", "compact")],
+        };
+        let settings = kept
+            .iter()
+            .chain(&[("compression.type", "producer"), ("segment.bytes", SEGMENT_BYTES)]);
         let topic = NewTopic {
             name: TopicName::new(M::TOPIC).expect("a valid name"),
             partitions: M::partitions(shard),
-            settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+            settings: settings.map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
         };
         // Someone else may have made it meanwhile: only what is there then counts.
         let made = topics::create(shard, vec![topic]).await;

@@ -61,6 +61,8 @@ impl ShareState {
 pub struct ShareStates {
     states: BTreeMap<SharePartitionKey, ShareState>,
     records: Vec<LogRecord>,
+    /// The log has records that are not understood: `restate` could not say them again.
+    has_unknown: bool,
 }
 
 impl ShareStates {
@@ -91,7 +93,8 @@ impl ShareStates {
                     state.merge(update.start_offset, &update.batches);
                 }
             }
-            ShareStateRecord::Update { value: None, .. } | ShareStateRecord::Unknown => {}
+            ShareStateRecord::Update { value: None, .. } => {}
+            ShareStateRecord::Unknown => self.has_unknown = true,
         }
     }
 
@@ -119,6 +122,17 @@ impl ShareStates {
         state.snapshot_epoch = state.snapshot_epoch.saturating_add(1);
         self.records.push(snapshot(key, &state, now.unix_ms));
         self.states.insert(key.clone(), state);
+    }
+
+    /// Writes every state once more; true if no record before is needed then.
+    pub fn restate(&mut self, now: Now) -> bool {
+        if self.has_unknown {
+            return false;
+        }
+        for (key, state) in std::mem::take(&mut self.states) {
+            self.store(now, &key, state);
+        }
+        true
     }
 
     /// Begins a state anew: `start_offset` -1 leaves it to whoever leads the partition.
@@ -255,6 +269,14 @@ mod tests {
         assert_eq!(replayed.states, states.states);
         states.delete(&key());
         assert_eq!((states.count(), states.take_records()[0].value.clone()), (0, None));
+    }
+
+    #[test]
+    fn a_log_with_records_that_are_not_understood_is_needed_whole() {
+        let mut states = ShareStates::default();
+        assert!(states.restate(NOW));
+        states.replay(ShareStateRecord::Unknown);
+        assert!(!states.restate(NOW));
     }
 
     #[test]

@@ -394,6 +394,39 @@ fn changes_of_one_share_state_in_one_request_fail_together() {
 }
 
 #[test]
+fn states_of_share_groups_that_are_not_compacted_are_pruned() {
+    const STATES: &str = "__share_group_state";
+    let mut run = Run::new(0, false);
+    run.settings = vec![("share.coordinator.state.topic.prune.interval.ms", "500".to_owned())];
+    let (mut run, topic_id) = (calmed(run), TopicId::from_random([1; 16]));
+    assert!(run.model().create(STATES, 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(600));
+    run.visit(async move |mut leaders| {
+        for start_offset in 1..=9 {
+            let partitions = vec![WriteStatePartition { start_offset, ..Default::default() }];
+            let topics = vec![WriteStateTopic { topic_id, partitions }];
+            let write = WriteShareGroupStateRequest { group_id: "g".to_owned(), topics };
+            let coordinator = leaders.of(STATES, 0).await.unwrap();
+            coordinator.ask::<_, WriteShareGroupStateResponse>(&write, 1).await.unwrap();
+        }
+    });
+    run.world.run_for(Duration::from_secs(2));
+    let before = run.model().leader_of(STATES, 0);
+    while run.model().leader_of(STATES, 0) == before {
+        run.elect_others();
+    }
+    run.until_whole_for(Duration::from_millis(200));
+    run.visit(async move |mut leaders| {
+        assert!(leaders.end_of(STATES, 0).await - leaders.start_of(STATES, 0).await <= 2);
+        let topics = vec![ReadStateTopic { topic_id, partitions: vec![Default::default()] }];
+        let read = ReadShareGroupStateRequest { group_id: "g".to_owned(), topics };
+        let coordinator = leaders.of(STATES, 0).await.unwrap();
+        let told: ReadShareGroupStateResponse = coordinator.ask(&read, 0).await.unwrap();
+        assert_eq!(told.results[0].partitions[0].start_offset, 9);
+    });
+}
+
+#[test]
 fn two_go_on_after_a_power_cut_of_all() {
     let mut run = calmed(Run::new(0, true));
     run.visit(async |mut leaders| {
