@@ -82,6 +82,27 @@ impl FetchShare {
         }
     }
 
+    /// Leaves out the last batch of what was just read if `bytes_max` has cut it: its reader would throw it away, and ask for it
+    /// again. Of small batches that is not worth the search.
+    pub(crate) fn keep_whole(&mut self, first_piece: usize, bytes_max: usize) {
+        const SEARCHED_MAX: usize = 32;
+        let pieces = &self.pieces[first_piece..];
+        let mut read: usize = pieces.iter().map(|piece| piece.len()).sum();
+        if read < bytes_max {
+            return;
+        }
+        let is_cut = |(at, head): &(usize, Head)| {
+            RecordBatch::total_bytes(head).is_some_and(|bytes| at + bytes > read)
+        };
+        let Some((whole @ 1.., _)) = heads(pieces).take(SEARCHED_MAX).find(is_cut) else { return };
+        while let Some(last) = self.pieces.pop_if(|_| read > whole) {
+            read -= last.len();
+            if read < whole {
+                self.pieces.push(last.slice(0..whole - read));
+            }
+        }
+    }
+
     /// Has what was just read for a follower begin where that one ends, if it ends within a gap: Apache Kafka's take no batch
     /// that begins before.
     pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
@@ -162,30 +183,64 @@ impl FetchShare {
     }
 }
 
+/// Enough of a batch's header to know its length and its offsets.
+type Head = [u8; 27];
+
+/// The head of each batch in these bytes, and where that batch begins. The last one may be cut.
+fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
+    let (mut next, mut passed) = (Some(0), 0);
+    std::iter::from_fn(move || {
+        let at = next?;
+        while passed + pieces.first()?.len() <= at {
+            passed += pieces[0].len();
+            pieces = &pieces[1..];
+        }
+        let behind = pieces[1..].iter().flat_map(|piece| piece.iter());
+        let mut bytes = pieces[0][at - passed..].iter().chain(behind);
+        let mut head = Head::default();
+        for place in &mut head {
+            *place = *bytes.next()?;
+        }
+        next = RecordBatch::total_bytes(&head).map(|bytes| at + bytes);
+        Some((at, head))
+    })
+}
+
 /// The offset of the first batch in these bytes, and the one behind the last batch.
 fn span_of(pieces: &[SharedBytes]) -> Option<(Offset, Offset)> {
-    const HEAD: usize = 27;
-    let byte = |mut at: usize| {
-        pieces.iter().find_map(|piece| match piece.get(at) {
-            Some(byte) => Some(*byte),
-            None => {
-                at -= piece.len();
-                None
-            }
-        })
-    };
-    let total: usize = pieces.iter().map(|piece| piece.len()).sum();
-    let (mut at, mut span) = (0, None);
-    while at + HEAD <= total {
-        let mut head = [0; HEAD];
-        for (index, place) in head.iter_mut().enumerate() {
-            *place = byte(at + index)?;
-        }
+    let mut span = None;
+    for (_, head) in heads(pieces) {
+        RecordBatch::total_bytes(&head)?;
         let base = i64::from_be_bytes(head[..8].try_into().expect("8 bytes"));
         let delta = i32::from_be_bytes(head[23..].try_into().expect("4 bytes"));
         let (first, _) = *span.get_or_insert((Offset(base), Offset(base)));
         span = Some((first, Offset(base.saturating_add(i64::from(delta) + 1))));
-        at += RecordBatch::total_bytes(&head)?;
     }
     span
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_is_cut_is_left_out_wherever_pieces_end() {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(&[7; 40]), &[]);
+        let batch = builder.finish(model::Compression::None).to_vec();
+        let log = batch.repeat(3);
+        for (read, piece_bytes) in
+            (1..=log.len()).flat_map(|read| [(read, 5), (read, batch.len()), (read, 999)])
+        {
+            let mut share = FetchShare::default();
+            share.pieces.push(SharedBytes::copy_of(b"of another partition"));
+            share.pieces.extend(log[..read].chunks(piece_bytes).map(SharedBytes::copy_of));
+            share.keep_whole(1, read);
+            let left: Vec<u8> = share.pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
+            // Not the only one, and not for a few bytes.
+            let stays = read < batch.len() || read % batch.len() < size_of::<Head>();
+            assert_eq!(left, log[..if stays { read } else { read - read % batch.len() }]);
+        }
+    }
 }

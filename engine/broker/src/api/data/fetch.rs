@@ -312,6 +312,7 @@ fn read_cached(
             }
             share.keep_within(first_piece, bytes_max);
             if fetch.replica_id >= 0 {
+                share.keep_whole(first_piece, bytes_max);
                 share.shorten_gap(first_piece, offset);
             }
         }
@@ -358,6 +359,7 @@ async fn read_with_disk(
             }
             share.keep_within(first_piece, bytes_max);
             if fetch.replica_id >= 0 {
+                share.keep_whole(first_piece, bytes_max);
                 share.shorten_gap(first_piece, offset);
             }
         }
