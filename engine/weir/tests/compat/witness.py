@@ -1,5 +1,6 @@
 """Clients that remember what a cluster told them, and say in the end whether it kept its word."""
 
+import contextlib
 import ctypes
 import json
 import logging
@@ -50,10 +51,10 @@ class Diary(logging.Logger):
     # The address of a broker of Apache Kafka, if there is one. While all brokers are fenced its Metadata names none.
     kafka = None
 
-    def __init__(self):
+    def __init__(self, of="broker,metadata,eos"):
         super().__init__("diary")
         self.lines, self.told_of_none_at = deque(maxlen=20000), None
-        self.settings = {"logger": self, "log_level": 7, "debug": "broker,metadata,eos"}
+        self.settings = {"logger": self, "log_level": 7, "debug": of}
 
     def handle(self, record):
         self.lines.append(f"{record.created - began:8.2f} {record.getMessage()}\n")
@@ -180,12 +181,13 @@ class Transactor(threading.Thread):
         super().__init__(daemon=True)
         self.servers, self.topic, self.count, self.ends = servers, topic, count, False
         self.committed, self.aborted, self.unknown, self.begun, self.rest = set(), set(), set(), 0, 0.02
+        self.diary = Diary("eos")
 
     def producer(self):
         while True:
             try:
                 settings = {"bootstrap.servers": self.servers, "transactional.id": self.topic}
-                producer = Producer(QUIET | settings | {"transaction.timeout.ms": 20000})
+                producer = Producer(QUIET | self.diary.settings | settings | {"transaction.timeout.ms": 20000})
                 self.begun += 1
                 producer.init_transactions(60)
                 return producer
@@ -216,7 +218,9 @@ class Transactor(threading.Thread):
                 if number not in self.unknown:
                     self.aborted.add(number)
                 # Whether a commit that failed counts is seen in the end: everywhere or nowhere.
-                say(f"transaction {number}: {error}")
+                with contextlib.suppress(KafkaException):
+                    producer.poll(0)
+                say(f"transaction {number}: {error}\n{''.join(list(self.diary.lines)[-40:])}")
                 producer = self.producer()
 
     def check(self, read):
