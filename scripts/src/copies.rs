@@ -26,8 +26,10 @@ fn place(three: &Three, topic: &str, replicas: &[i32]) -> Done {
     three.weir("cluster elect-leaders").map(drop)
 }
 
-/// Leader and follower beside a broker alone; MB/s of a follower that has nothing, and p99 beside it over that before.
-fn round() -> Result<[f64; 4], String> {
+/// Beside a broker alone: the leader, that broker with two bare sends of each byte, a follower. Then MB/s of a follower that has
+/// nothing, and p99 beside it over that before.
+fn round() -> Result<[f64; 5], String> {
+    let send_s_per_gb = crate::tail::bare_sends_to_followers()?;
     let three = Three::start()?;
     for (topic, replicas) in [("one", &[0][..]), ("three", &[0, 1, 2]), ("tail", &[0])] {
         three.weir(&format!("topic create {topic} --partitions 1"))?;
@@ -38,10 +40,16 @@ fn round() -> Result<[f64; 4], String> {
         let result = three.load(topic, &format!("{BULK} --topic {topic}"))?;
         let (after, records) =
             (three.cpu_s()?, number(&result, "/throughput/acknowledged_records")?);
-        let each = [0, 1, 2].map(|node| (after[node] - before[node]) / records);
-        Ok::<_, String>((each, records * number(&result, "/throughput/record_bytes")?))
+        let bytes = records * number(&result, "/throughput/record_bytes")?;
+        let s_per_gb = [0, 1, 2].map(|node| (after[node] - before[node]) / (bytes / 1e9));
+        Ok::<_, String>((s_per_gb, bytes))
     };
     let (([alone, ..], bytes), ([leader, second, third], _)) = (written("one")?, written("three")?);
+    println!(
+        "  CPU s per GB: one copy {alone:.2}, the leader of three {leader:.2}, its followers {second:.2} and {third:.2}, a bare \
+         send {send_s_per_gb:.2}"
+    );
+    let floor = (alone + 2.0 * send_s_per_gb) / alone;
     let p99_ms = |name: &str| number(&three.load(name, TAIL)?, "/latency/end_to_end/p99_ms");
     let began = Instant::now();
     let quiet = p99_ms("quiet")?;
@@ -54,17 +62,18 @@ fn round() -> Result<[f64; 4], String> {
         place(&three, "one", &[0, 1])?;
         let mb_per_s = bytes / 1e6 / began.elapsed().as_secs_f64();
         let beside = beside.join().expect("it does not panic")?;
-        Ok([leader / alone, (second + third) / 2.0 / alone, mb_per_s, beside / quiet])
+        Ok([leader / alone, floor, (second + third) / 2.0 / alone, mb_per_s, beside / quiet])
     })
 }
 
 pub(crate) fn run(rounds: usize) -> Done {
     println!("{BULK}\nbeside a follower that has nothing: {TAIL}");
     let found = (0..rounds.max(1)).map(|_| round()).collect::<Result<Vec<_>, _>>()?;
-    let [leader, follower, mb_per_s, p99] =
-        [0, 1, 2, 3].map(|at| median(found.iter().map(|one| one[at]).collect()));
+    let [leader, floor, follower, mb_per_s, p99] =
+        [0, 1, 2, 3, 4].map(|at| median(found.iter().map(|one| one[at]).collect()));
     println!(
-        "median: with three copies the leader takes {leader:.2} times the CPU of one copy, a follower {follower:.2}"
+        "median: with three copies the leader takes {leader:.2} times the CPU of one copy (two bare sends would make it {floor:.2}), a \
+         follower {follower:.2}"
     );
     println!(
         "median: a new follower copies {mb_per_s:.0} MB/s; end-to-end p99 beside it is {p99:.1} times that before"

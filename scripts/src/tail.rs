@@ -69,6 +69,11 @@ pub(crate) fn run(rounds: usize) -> Done {
     Ok(())
 }
 
+/// CPU seconds per GB of the bare loop, for answers as large and as many as two followers of `copies` get.
+pub(crate) fn bare_sends_to_followers() -> Result<f64, String> {
+    bare(&Row { partitions: "5", answers_per_s: "200", seconds: "12", settings: &[] })
+}
+
 fn bare(row: &Row) -> Result<f64, String> {
     let args = ["serve", "--partitions", row.partitions];
     let mut cost = Err("nothing ran".to_owned());
