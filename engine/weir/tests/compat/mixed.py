@@ -257,6 +257,8 @@ def hand_over_groups():
             sys.exit(f"the member of {member.group} is refused with {error}")
         command = [WEIR, "group", "members", member.group, "--format", "json", "-b", KAFKA]
         (row,) = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
+        if not error and not row["assignment"] and member.group in had:
+            sys.exit(f"the member of {member.group} has lost its partitions")
         return not error and row["assignment"] and [row[name] for name in ("consumer_id", "client_id", "host", "assignment")]
 
     for step, leader in enumerate([1, 5, 1, 6]):
