@@ -1,4 +1,4 @@
-//! Changes of settings on their way to controllers: what Apache Kafka's brokers refuse is refused here, too.
+//! Changes of settings on their way to controllers: wrong values of those that are known here are refused first.
 
 use crate::cluster::forward::forward;
 use crate::network::answer::{Outcome, read, respond};

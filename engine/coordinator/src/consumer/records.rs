@@ -1,4 +1,4 @@
-//! The records of consumer groups in `__consumer_offsets`, in Kafka's format: keys 3 and 5 to 8. Read with what newer
+//! The records of consumer groups in `__consumer_offsets`, in Kafka's format: keys 3, 5 to 8 and 16. Read with what newer
 //! versions add as tagged fields, written with those that Weir has.
 
 use super::member::{ClassicMember, CurrentAssignment, MemberMetadata, MemberState};

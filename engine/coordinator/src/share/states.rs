@@ -1,6 +1,6 @@
 //! The share coordinator: what share groups have done with partitions, as the records of `__share_group_state` say it.
 //!
-//! Each change writes the whole state of its partition, as Kafka's ShareSnapshot: compaction keeps the last, and a start
+//! Each change writes the whole state of its partition, as Kafka's ShareSnapshot: compaction or pruning keeps the last, and a start
 //! needs no other. ShareUpdates, which say what changed, are read where other software has written them.
 
 use super::state::{DeliveryBatch, SharePartitionKey, ShareState};
