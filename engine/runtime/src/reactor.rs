@@ -5,7 +5,7 @@
 //! waits for them runs afterwards, from the task queue, never inside the reap.
 
 use crate::nanos::Nanos;
-use crate::ring::{Counters, Ring};
+use crate::ring::{Counters, Deadline, Ring};
 use crate::simulated::{Body, SimulatedBackend, Stopped};
 use crate::thread_core::{Backend, Core, MAIN, MeshEnd, TaskWaker, replace_core, with_core};
 use crate::watch;
@@ -275,11 +275,10 @@ impl Runtime {
     ) -> Result<(), Stopped> {
         let core = &*self.core;
         // In the twin the clock is inside the backend, so it is read before the backend is borrowed.
-        let timeout_ns = next_timer.map(|at| at.0.saturating_sub(crate::clock::now().0));
+        let until = next_timer.map(|at| Deadline { at, left_ns: at.since(crate::clock::now()) });
         match &mut *core.backend.borrow_mut() {
             Backend::Ring(ring) => {
-                let wait = wait && timeout_ns != Some(0);
-                ring.enter(wait, timeout_ns).expect("io_uring_enter works once the ring is set up");
+                ring.enter(wait, until).expect("io_uring_enter works once the ring is set up");
                 ring.reap(&mut core.slots.borrow_mut(), wake);
                 Ok(())
             }

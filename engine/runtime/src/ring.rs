@@ -1,22 +1,40 @@
 //! The io_uring behind a thread; every ring system call of the project is in this file.
 #![allow(unsafe_code)]
 
+use crate::nanos::Nanos;
 use crate::op::{Op, Slot, Slots, advance_writer};
 use crate::sockaddr::write_sockaddr;
-use io_uring::{IoUring, cqueue, opcode, squeue, types};
+use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue, types};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
+use std::time::Duration;
 
 /// Completions that belong to no slot: wake-ups from other rings, and cancellations.
 const NO_SLOT: u64 = u64::MAX;
+/// The alarm has rung; it could not be set to an earlier time.
+const ALARM: u64 = u64::MAX - 1;
+const ALARM_NOT_MOVED: u64 = u64::MAX - 2;
 const ENTRIES: u32 = 256;
 
 pub(crate) struct Ring {
     ring: IoUring,
+    /// When the one timeout that the kernel has of this ring ends. It outlasts waits: a timeout for each wait would have the
+    /// processor's timer set twice a wake-up, and in a virtual machine that is a call of the hypervisor.
+    alarm: Option<Nanos>,
+    /// What the kernel reads when the alarm is set.
+    alarm_in: Box<types::Timespec>,
+    wait_flags: EnterFlags,
     pub(crate) counters: Arc<RingCounters>,
+}
+
+/// When a wait is to end, and how long it is until then.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub(crate) at: Nanos,
+    pub(crate) left_ns: u64,
 }
 
 /// What rings did since they were made.
@@ -128,7 +146,11 @@ impl Ring {
             .setup_taskrun_flag()
             .setup_cqsize(ENTRIES * 16)
             .build(ENTRIES)?;
-        Ok(Self { ring, counters: RingCounters::registered() })
+        let mut wait_flags = EnterFlags::GETEVENTS;
+        // Else a core that waits for clients is shown as one that waits for a disk. From Linux 6.15 on.
+        wait_flags.set(EnterFlags::NO_IOWAIT, ring.params().is_feature_no_iowait());
+        let counters = RingCounters::registered();
+        Ok(Self { ring, alarm: None, alarm_in: Box::default(), wait_flags, counters })
     }
 
     pub(crate) fn raw_fd(&self) -> RawFd {
@@ -145,7 +167,8 @@ impl Ring {
     fn push_entry(&mut self, entry: &squeue::Entry) {
         loop {
             // SAFETY: every pointer in the entry is into its boxed slot or into memory the slot
-            // owns, and the slot stays as it is until the completion of this entry is reaped.
+            // owns, and the slot stays as it is until the completion of this entry is reaped; or
+            // it is to `alarm_in`, which is read at the submission and lives as long as the ring.
             if unsafe { self.ring.submission().push(entry) }.is_ok() {
                 return;
             }
@@ -169,25 +192,42 @@ impl Ring {
         self.push_entry(&entry.user_data(NO_SLOT));
     }
 
-    /// Submits everything queued; waits for a completion if `wait`, at most until `timeout_ns`.
-    pub(crate) fn enter(&mut self, wait: bool, timeout_ns: Option<u64>) -> io::Result<()> {
-        self.counters.enters.add(1);
-        let result = match (wait, timeout_ns) {
-            (false, _) => self.ring.submitter().submit(),
-            (true, None) => self.ring.submitter().submit_and_wait(1),
-            (true, Some(ns)) => {
-                let at = types::Timespec::new()
-                    .sec(ns / 1_000_000_000)
-                    .nsec((ns % 1_000_000_000) as u32);
-                let args = types::SubmitArgs::new().timespec(&at);
-                self.ring.submitter().submit_with_args(1, &args)
+    /// Has a wait end by then; false if there is to be no wait now. An alarm that is set for earlier stays, and wakes once in vain.
+    fn wake_by(&mut self, Deadline { at, left_ns }: Deadline) -> bool {
+        if left_ns > 0 && self.alarm.is_none_or(|set| at < set) {
+            if !self.ring.submission().is_empty() {
+                // It would be late by what the sends before it take; they end a wait at once anyway.
+                return false;
             }
+            // From now, not by the clock: the kernel's is not that of a time namespace.
+            *self.alarm_in = Duration::from_nanos(left_ns).into();
+            let entry = match self.alarm.replace(at) {
+                None => opcode::Timeout::new(&raw const *self.alarm_in).build().user_data(ALARM),
+                Some(_) => opcode::TimeoutUpdate::new(ALARM, &raw const *self.alarm_in)
+                    .build()
+                    .user_data(ALARM_NOT_MOVED)
+                    .flags(squeue::Flags::SKIP_SUCCESS),
+            };
+            self.push_entry(&entry);
+        }
+        left_ns > 0
+    }
+
+    /// Submits everything queued; waits for a completion if `wait`, not beyond `until`.
+    pub(crate) fn enter(&mut self, wait: bool, until: Option<Deadline>) -> io::Result<()> {
+        self.counters.enters.add(1);
+        let result = if wait && until.is_none_or(|until| self.wake_by(until)) {
+            let (queued, flags) = (self.ring.submission().len() as u32, self.wait_flags.bits());
+            // SAFETY: no flag asks for an argument; the entries are as `push_entry` says.
+            unsafe { self.ring.submitter().enter::<libc::sigset_t>(queued, 1, flags, None) }
+        } else {
+            self.ring.submit()
         };
         match result {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // Timed out, interrupted, or completions must be reaped first: entries stay queued.
-                Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
+                // Interrupted, or completions must be reaped first: entries stay queued.
+                Some(libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
         }
@@ -208,12 +248,16 @@ impl Ring {
     pub(crate) fn reap(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
         for entry in self.ring.completion() {
             debug_assert!(!cqueue::more(entry.flags()), "no multishot operation is used");
-            if entry.user_data() == NO_SLOT {
-                continue;
+            match entry.user_data() {
+                NO_SLOT => {}
+                ALARM => self.alarm = None,
+                // It is about to ring; should it not be, the next wait tries again.
+                ALARM_NOT_MOVED => self.alarm = self.alarm.map(|_| Nanos(u64::MAX)),
+                index => {
+                    advance_writer(slots.get(index as u32), entry.result());
+                    wake.extend(slots.complete(index as u32, entry.result()));
+                }
             }
-            let index = entry.user_data() as u32;
-            advance_writer(slots.get(index), entry.result());
-            wake.extend(slots.complete(index, entry.result()));
         }
     }
 
@@ -225,7 +269,7 @@ impl Ring {
             if slots.in_flight() == 0 {
                 return;
             }
-            let _ = self.enter(true, Some(10_000_000));
+            let _ = self.enter(true, Some(Deadline { at: Nanos(0), left_ns: 10_000_000 }));
             self.reap(slots, &mut Vec::new());
         }
         slots.leak();

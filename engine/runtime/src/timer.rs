@@ -1,4 +1,4 @@
-//! Deadlines of a thread: one heap, one kernel timeout per loop turn.
+//! Deadlines of a thread: one heap, one kernel timeout for the first of them.
 
 use crate::clock::{Nanos, now};
 use crate::thread_core::{Backend, try_with_core, with_core};

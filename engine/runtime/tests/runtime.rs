@@ -212,11 +212,11 @@ fn a_message_that_comes_while_a_shard_lies_down_is_not_slept_through() {
         };
         runtime::thread::spawn("ping", None, run).unwrap()
     });
-    until_finished(shards.collect::<Vec<_>>().try_into().unwrap());
+    until_finished::<2>(shards.collect::<Vec<_>>().try_into().unwrap());
 }
 
 /// Waits for two threads, which a lost wake-up would keep for ever.
-fn until_finished(threads: [std::thread::JoinHandle<()>; 2]) {
+fn until_finished<const N: usize>(threads: [std::thread::JoinHandle<()>; N]) {
     let watched = ring().block_on(async {
         for _ in 0..1200 {
             timer::sleep(Duration::from_millis(25)).await;
@@ -254,6 +254,34 @@ fn dropping_a_pending_receive_keeps_its_memory_until_the_kernel_is_done() {
             timer::sleep(Duration::from_millis(5)).await;
         })
         .unwrap();
+}
+
+#[test]
+fn a_deadline_is_kept_whatever_the_kernel_was_told_before() {
+    let work = async || {
+        spawn(timer::sleep(Duration::from_secs(3600)));
+        for round in 0..200 {
+            // One that is given up, and a later one or an earlier one behind it.
+            let pause = timer::sleep(Duration::from_micros(50));
+            timer::before(Some(clock::now() + Duration::from_micros(60 + round * 3)), pause).await;
+            timer::sleep(Duration::from_micros(400)).await;
+        }
+        // The alarm is set for an hour when a thread's mail, or a client, brings an earlier deadline.
+        let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), true).unwrap();
+        let address = listener.local_address().unwrap();
+        #[allow(clippy::disallowed_methods)]
+        let client = runtime::thread::spawn("client", None, move || {
+            runtime::thread::pause(Duration::from_millis(30));
+            std::net::TcpStream::connect(address).unwrap()
+        });
+        listener.accept().await.unwrap();
+        timer::sleep(Duration::from_millis(20)).await;
+        assert!(runtime::io_counters().enters < 2_000, "it sleeps: {:?}", runtime::io_counters());
+        client.unwrap().join().unwrap();
+    };
+    let thread =
+        runtime::thread::spawn("deadlines", None, move || ring().block_on(work()).unwrap());
+    until_finished([thread.unwrap()]);
 }
 
 async fn futures_poll_once<F: Future + Unpin>(mut future: F) -> Option<F::Output> {
