@@ -48,23 +48,54 @@ pub fn cpus() -> Vec<usize> {
 /// `None` without a limit.
 #[must_use]
 pub fn cpu_quota() -> Option<usize> {
-    least_limit("cpu.max", quota_of)
+    cpu_quota_by(&read)
 }
 
 /// Bytes of memory that its control groups let the process have, files of a tmpfs included; `None` without a limit.
 #[must_use]
 pub fn memory_limit() -> Option<usize> {
-    least_limit("memory.max", |text| text.trim().parse().ok())
+    memory_limit_by(&read)
 }
 
-/// Of what a file says in the control group of the process, and in those above it.
-fn least_limit(file: &str, limit_of: fn(&str) -> Option<usize>) -> Option<usize> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
-    let group = Path::new("/sys/fs/cgroup").join(own.trim_start_matches('/'));
-    let limits = group.ancestors().take_while(|group| group.starts_with("/sys/fs/cgroup"));
-    let texts = limits.filter_map(|group| std::fs::read_to_string(group.join(file)).ok());
-    texts.filter_map(|text| limit_of(&text)).min()
+type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+fn read(file: &Path) -> Option<String> {
+    std::fs::read_to_string(file).ok()
+}
+
+fn cpu_quota_by(read: Read<'_>) -> Option<usize> {
+    least_limit(read, "cpu", |told| {
+        let of_version_1 =
+            || Some(format!("{} {}", told("cpu.cfs_quota_us")?.trim(), told("cpu.cfs_period_us")?));
+        quota_of(&told("cpu.max").or_else(of_version_1)?)
+    })
+}
+
+fn memory_limit_by(read: Read<'_>) -> Option<usize> {
+    least_limit(read, "memory", |told| {
+        let bytes = told("memory.max").or_else(|| told("memory.limit_in_bytes"))?;
+        // Version 1 has a huge number for none.
+        bytes.trim().parse().ok().filter(|bytes| *bytes < isize::MAX as usize / 2)
+    })
+}
+
+/// Of what their files say in the control group of the process, and in those above it. In version 1 each controller has a tree
+/// of its own (cgroups(7)).
+fn least_limit(
+    read: Read<'_>,
+    controller: &str,
+    limit_of: impl Fn(&dyn Fn(&str) -> Option<String>) -> Option<usize>,
+) -> Option<usize> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let least_of = |line: &str| {
+        let (controllers, own) = line.split_once(':')?.1.split_once(':')?;
+        let tree = controllers.split(',').find(|one| one.is_empty() || *one == controller)?;
+        let top = Path::new("/sys/fs/cgroup").join(tree);
+        let group = top.join(own.trim_start_matches('/'));
+        let above = group.ancestors().take_while(|group| group.starts_with(&top));
+        above.filter_map(|group| limit_of(&|file| read(&group.join(file)))).min()
+    };
+    groups.lines().filter_map(least_of).min()
 }
 
 fn quota_of(text: &str) -> Option<usize> {
@@ -89,6 +120,37 @@ pub fn pin_current(cpu: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_least_limit_counts_in_control_groups_of_both_versions() {
+        let limits = |groups: &str, files: &[(&str, &str)]| {
+            let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
+                Ok(path) => files
+                    .iter()
+                    .find(|file| Path::new(file.0) == path)
+                    .map(|file| format!("{}\n", file.1)),
+                Err(_) => Some(groups.to_owned()),
+            };
+            (cpu_quota_by(&read), memory_limit_by(&read))
+        };
+        let files =
+            [("a/b/memory.max", "max"), ("a/memory.max", "500"), ("a/b/cpu.max", "300 100")];
+        assert_eq!(limits("0::/a/b\n", &files), (Some(3), Some(500)));
+        let groups = "4:memory:/a\n3:cpu,cpuacct:/a\n2:cpuset:/b\n0::/\n";
+        let none = [
+            ("memory/a/memory.limit_in_bytes", "9223372036854771712"),
+            ("cpu/a/cpu.cfs_quota_us", "-1"),
+            ("cpu/a/cpu.cfs_period_us", "100"),
+        ];
+        assert_eq!(limits(groups, &none), (None, None));
+        // A container sees its own group as the top.
+        let top = [
+            ("memory/memory.limit_in_bytes", "700"),
+            ("cpu/cpu.cfs_quota_us", "150"),
+            ("cpu/cpu.cfs_period_us", "100"),
+        ];
+        assert_eq!(limits(groups, &[none, top].concat()), (Some(2), Some(700)));
+    }
 
     #[test]
     fn a_quota_is_rounded_up_to_whole_processors() {
