@@ -252,7 +252,10 @@ where
             if place.is_some() {
                 timer::next_turn().await;
             }
-            begin(pipeline, key, held, to_wait, (self.start)(Rc::clone(shard), key, request)).await;
+            // Kilobytes: made where it stays, not handed on.
+            let mut future = pipeline.take_place();
+            future.as_mut().set(Some((self.start)(Rc::clone(shard), key, request)));
+            begin(pipeline, key, held, to_wait, future).await;
             drop(place);
             // Whoever sends many requests at once does not keep the shard from others.
             self.slice.rest().await;
@@ -494,13 +497,10 @@ async fn begin<F: Future<Output = Outcome>>(
     key: ApiKey,
     held: Held,
     to_wait: Option<Held>,
-    future: F,
+    future: Pin<Box<Option<F>>>,
 ) {
-    let mut place = pipeline.take_place();
-    place.as_mut().set(Some(future));
     pipeline.count(key, 1);
-    let mut in_flight =
-        InFlight { future: place, outcome: None, bytes: 0, key, request: Some(held) };
+    let mut in_flight = InFlight { future, outcome: None, bytes: 0, key, request: Some(held) };
     poll_fn(|cx| {
         in_flight.poll(pipeline, cx);
         Poll::Ready(())
