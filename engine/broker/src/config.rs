@@ -97,6 +97,7 @@ pub struct Config {
     pub transactions_partitions: i32,
     pub producer_id_expiration_ms: i64,
     pub fetch_sessions_max: usize,
+    pub fetch_linger: Duration,
     pub shadow: Option<ShadowOf>,
     pub member: Option<MemberOf>,
     pub controller: Option<ControllerHere>,
@@ -110,6 +111,16 @@ pub struct Config {
 }
 
 impl Config {
+    fn check_metrics_address(&self) -> Result<(), String> {
+        let at_metrics = |listener: &ListenerSetting| {
+            self.metrics_listen.is_some_and(|at| at == listener.address && at.port() != 0)
+        };
+        if let Some(listener) = self.listeners.iter().find(|listener| at_metrics(listener)) {
+            return Err(format!("weir.metrics.listen is where {} listens, too", listener.name));
+        }
+        Ok(())
+    }
+
     /// Builds the settings from names and values; a later value wins.
     ///
     /// # Errors
@@ -161,6 +172,7 @@ impl Config {
             transactions_partitions: number("transaction.state.log.num.partitions") as i32,
             producer_id_expiration_ms: number("producer.id.expiration.ms"),
             fetch_sessions_max: number("max.incremental.fetch.session.cache.slots") as usize,
+            fetch_linger: Duration::from_millis(number("weir.fetch.linger.ms") as u64),
             shadow: values.shadow()?,
             member: None,
             controller,
@@ -171,12 +183,7 @@ impl Config {
             direct_io: values.flag("weir.direct.io"),
             set: BTreeMap::new(),
         };
-        let at_metrics = |listener: &ListenerSetting| {
-            config.metrics_listen.is_some_and(|at| at == listener.address && at.port() != 0)
-        };
-        if let Some(listener) = config.listeners.iter().find(|listener| at_metrics(listener)) {
-            return Err(format!("weir.metrics.listen is where {} listens, too", listener.name));
-        }
+        config.check_metrics_address()?;
         let others = [
             (config.shadow.is_some(), "weir.shadow.of"),
             (config.shards_as_brokers, "weir.shards.as.brokers"),

@@ -282,6 +282,9 @@ settings! {
     "The last batches of a producer that has not written for this long are forgotten";
     "max.incremental.fetch.session.cache.slots" = "1000", Int("N", 0, 1_000_000),
     "Fetch sessions kept, over all shards; the oldest unused one makes room";
+    "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
+    "A consumer that keeps up with busy partitions is answered once in so long, with all that came: less CPU, and \
+     records reach it at most so much later; 0: each batch at once";
     "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, REQUEST_BYTES_MAX_DEFAULT as i64),
     "A connection that announces a larger request is closed";
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),

@@ -4,12 +4,13 @@
 mod common;
 
 use common::sharer::{Sharer, said};
-use common::{Broker, batch};
+use common::{Broker, Client, batch, body};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
-use wire::fetch::{FetchAsk, FetchLimits, put_request};
+use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
 use wire::messages::{
     HeartbeatRequest, HeartbeatResponse, Message, OffsetCommitPartition, OffsetCommitRequest,
     OffsetCommitResponse, OffsetCommitTopic,
@@ -182,6 +183,102 @@ fn groups_are_told_with_their_lag_and_what_they_work_on() {
     assert_eq!(row, ["s", "t", "0", "6", "4", "4", "11", "2"], "{shown}");
 }
 
+/// Asks for what lies behind these offsets, and moves them; how many batches came.
+fn read_on(client: &mut Client, offsets: &mut [i64; 4], partition_max_bytes: i32) -> usize {
+    let limits = FetchLimits {
+        max_wait_ms: 8_000,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        partition_max_bytes,
+        read_committed: false,
+    };
+    let asks = (0..).zip(*offsets).map(|(partition, offset)| FetchAsk { partition, offset });
+    let asks: Vec<_> = asks.collect();
+    let frame = client.frame(ApiKey::Fetch, 12, |out| {
+        put_request(out, 12, limits, "t", model::TopicId::ZERO, &asks)
+    });
+    client.send(&frame);
+    let (payload, mut batches) = (client.receive().unwrap(), 0);
+    read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
+        let (offset, mut rest) = (&mut offsets[fetched.partition as usize], fetched.records);
+        while let Ok((batch, behind)) = model::RecordBatch::split_first(rest) {
+            assert_eq!(batch.base_offset().0, *offset, "none is left out, none comes twice");
+            (*offset, rest) = (batch.last_offset().0 + 1, behind);
+            batches += 1;
+        }
+    })
+    .unwrap();
+    batches
+}
+
+#[test]
+fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
+    let free = free_on("127.0.0.13");
+    let broker = Broker::start(&[
+        "--weir.metrics.listen",
+        &free,
+        "--weir.shards",
+        "2",
+        "--weir.fetch.linger.ms",
+        "100",
+    ]);
+    let lingered =
+        || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_fetches_lingered_total");
+    let (mut producer, records) = (broker.client(), batch(1, 100));
+    producer.create("t", 4);
+    let mut produce = |number: i32| {
+        let frame = producer.produce_frame("t", 1, &[(number % 4, &records[..])]);
+        producer.send(&frame);
+        assert_eq!(producer.produced().unwrap()[0].1, 0);
+    };
+    // Its producer waits for it: after four quick answers, sixteen, sixty-four it is tried again.
+    let (mut reader, mut offsets) = (broker.client(), [0; 4]);
+    for number in 0..80 {
+        produce(number);
+        assert_eq!(read_on(&mut reader, &mut offsets, 1 << 16), 1);
+    }
+    let tries = lingered();
+    assert!(tries <= 3.0, "{tries}");
+    // It is behind, while more is written.
+    let (mut reader, mut behind) = (broker.client(), [0; 4]);
+    for number in 0..8 {
+        produce(number);
+        assert_eq!(read_on(&mut reader, &mut behind, 2 * records.len() as i32), 8);
+    }
+    assert_eq!(lingered(), tries);
+    // It keeps up with a producer that does not wait for it.
+    let (mut reader, is_done) = (broker.client(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for number in (0..60_000).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+                produce(number);
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        let batches: usize = (0..20).map(|_| read_on(&mut reader, &mut offsets, 1 << 16)).sum();
+        is_done.store(true, Ordering::Relaxed);
+        assert!(lingered() - tries >= 5.0 && batches > 40, "{} {batches}", lingered());
+    });
+}
+
+#[test]
+fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
+    let free = free_on("127.0.0.14");
+    let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
+    let hops = || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_shard_hops_total");
+    let (mut client, records, mut offsets) = (broker.client(), batch(1, 100), [0; 4]);
+    client.create("t", 4);
+    let before = hops();
+    for partition in [0, 1, 2, 3, 3, 1, 2, 0] {
+        let frame = client.produce_frame("t", 1, &[(partition, &records[..])]);
+        client.send(&frame);
+        assert!(client.receive().is_some());
+        assert_eq!(read_on(&mut client, &mut offsets, 1 << 16), 1);
+    }
+    // There and back: each fetch, and half of the produces.
+    assert_eq!(hops() - before, 2.0 * (8.0 + 4.0));
+}
+
 #[test]
 fn a_produce_goes_to_another_shard_once_and_comes_back_by_partition() {
     let free = free_on("127.0.0.11");
@@ -204,7 +301,7 @@ fn members_come_to_the_shard_of_their_group_and_stay() {
     let free = free_on("127.0.0.10");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let now = |name| value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), name);
-    let beat = |client: &mut common::Client, group: &str| {
+    let beat = |client: &mut Client, group: &str| {
         let asked = HeartbeatRequest { group_id: group.to_owned(), ..Default::default() };
         let told: HeartbeatResponse = client.ask(&asked, 4);
         assert_eq!(told.error_code, model::ErrorCode::UnknownMemberId.code());

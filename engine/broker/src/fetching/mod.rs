@@ -4,6 +4,7 @@
 
 pub(crate) mod fetch_sessions;
 pub(crate) mod held_back;
+pub(crate) mod linger;
 pub(crate) mod nearest;
 pub(crate) mod parked_fetches;
 pub(crate) mod replica_sessions;

@@ -28,8 +28,9 @@ pub(crate) struct ParkedFetch {
     state: ParkedState,
 }
 
+/// What happens when one of its partitions moves.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ParkedState {
+pub(crate) enum ParkedState {
     Waits,
     /// It will be, or was, sent: what moves later is seen when its client's shard asks again, or not wanted.
     Due,
@@ -63,6 +64,7 @@ impl ParkedFetches {
         image: Arc<MetadataImage>,
         token: Token,
         bytes_max: usize,
+        state: ParkedState,
     ) {
         let mut fetches = self.fetches.borrow_mut();
         let (shard, slot) = (usize::from(token.shard), token.slot_number() as usize);
@@ -86,7 +88,6 @@ impl ParkedFetches {
         body.shrink_to(4 * bytes.len());
         self.bytes.set(others + body.capacity());
         let version = request.version;
-        let state = ParkedState::Waits;
         *place = Some(ParkedFetch { token, version, bytes_max, image, body, state });
     }
 
@@ -111,14 +112,21 @@ impl ParkedFetches {
 
     /// Its client's shard asks again: nothing of the last time counts.
     pub(crate) fn unpark(&self, token: Token) {
-        self.with(token, |parked| {
-            parked.state = ParkedState::Gone;
-            // Its memory is used again, unless there is much of it.
-            if self.bytes.get() > ALL_BYTES_MAX / 2 {
-                self.bytes.set(self.bytes.get() - parked.body.capacity());
-                parked.body = Vec::new();
+        let mut fetches = self.fetches.borrow_mut();
+        let Some(parked) = in_slot(&mut fetches, token) else { return };
+        if parked.token != token {
+            // Another request has its slot by now: it was answered.
+            if parked.state == ParkedState::Waits {
+                parked.state = ParkedState::Due;
             }
-        });
+            return;
+        }
+        parked.state = ParkedState::Gone;
+        // Its memory is used again, unless there is much of it.
+        if self.bytes.get() > ALL_BYTES_MAX / 2 {
+            self.bytes.set(self.bytes.get() - parked.body.capacity());
+            parked.body = Vec::new();
+        }
     }
 
     /// Looks at a fetch, if it is still the one of this token.
@@ -128,8 +136,7 @@ impl ParkedFetches {
         look: impl FnOnce(&mut ParkedFetch) -> T,
     ) -> Option<T> {
         let mut fetches = self.fetches.borrow_mut();
-        let slots = fetches.get_mut(usize::from(token.shard))?;
-        let parked = slots.get_mut(token.slot_number() as usize)?.as_mut()?;
+        let parked = in_slot(&mut fetches, token)?;
         (parked.token == token && parked.state != ParkedState::Gone).then(|| look(parked))
     }
 
@@ -138,4 +145,9 @@ impl ParkedFetches {
         self.fetches.borrow_mut().clear();
         self.bytes.set(0);
     }
+}
+
+/// The last fetch that was kept of this token's slot.
+fn in_slot(fetches: &mut [Vec<Option<ParkedFetch>>], token: Token) -> Option<&mut ParkedFetch> {
+    fetches.get_mut(usize::from(token.shard))?.get_mut(token.slot_number() as usize)?.as_mut()
 }

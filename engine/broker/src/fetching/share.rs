@@ -1,5 +1,6 @@
 //! What shards contribute to a fetch: records are the log's own memory.
 
+use crate::fetching::linger::Tail;
 use model::limits::BATCH_HEADER_BYTES;
 use model::record_batch::stored_prefix;
 use model::{BatchBuilder, Offset, RecordBatch};
@@ -49,6 +50,36 @@ impl FetchShare {
     /// Whether it is to be sent however little it brings.
     pub(crate) fn is_urgent(&self) -> bool {
         self.failed || self.is_news || self.others.iter().any(|other| other.is_urgent())
+    }
+
+    /// Whether its fetch is answered whatever other shards bring.
+    pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
+        self.is_urgent() || self.bytes as i64 >= i64::from(min_bytes)
+    }
+
+    /// What all shares bring, if that is little, and all that their reader may see.
+    pub(crate) fn tail(&self, read_committed: bool) -> Option<Tail> {
+        /// Beside so much the fetch itself costs little.
+        const BYTES_MAX: usize = 256 * 1024;
+        let shares = || std::iter::once(self).chain(self.others.iter().map(|other| &**other));
+        if !(1..BYTES_MAX).contains(&shares().map(|share| share.bytes).sum()) {
+            return None;
+        }
+        let (mut ends, mut batches) = (0i64, 0);
+        for share in shares() {
+            for Entry { result, pieces, .. } in &share.entries {
+                ends = ends.wrapping_add(result.high_watermark);
+                let records = &share.pieces[pieces.0 as usize..pieces.1 as usize];
+                let Some((_, to)) = span_of(records) else { continue };
+                let end =
+                    if read_committed { result.last_stable_offset } else { result.high_watermark };
+                if to.0 < end || result.records_bytes == 0 {
+                    return None;
+                }
+                batches += heads(records).take(2).count();
+            }
+        }
+        Some(Tail { ends, has_several_batches: batches > 1 })
     }
 
     /// Forgets what was read here, and keeps the other shards' shares.
@@ -222,6 +253,29 @@ fn span_of(pieces: &[SharedBytes]) -> Option<(Offset, Offset)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_reaches_the_end_is_a_tail() {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(&[7; 40]), &[]);
+        let batch = SharedBytes::copy_of(builder.finish(model::Compression::None));
+        let share_of = |last_stable_offset, high_watermark| {
+            let mut share = FetchShare::default();
+            share.pieces.push(batch.clone());
+            let none = FetchResult::refused(model::ErrorCode::None);
+            share.push(0, FetchResult { high_watermark, last_stable_offset, ..none }, 0);
+            share
+        };
+        let seen = |share: &FetchShare, read_committed| {
+            share.tail(read_committed).map(|tail| (tail.ends, tail.has_several_batches))
+        };
+        assert_eq!(seen(&FetchShare::default(), false), None);
+        let mut share = share_of(1, 1);
+        assert_eq!(seen(&share, false), Some((1, false)));
+        share.others.push(Box::new(share_of(1, 5)));
+        assert_eq!([seen(&share, true), seen(&share, false)], [Some((6, true)), None]);
+    }
 
     #[test]
     fn a_batch_that_is_cut_is_left_out_wherever_pieces_end() {

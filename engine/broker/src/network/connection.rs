@@ -134,6 +134,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     if let Some(peer) = peer {
         work::on_closed(shard, peer);
         shard.replica_sessions.end(peer);
+        shard.lingers.end(peer);
     }
     pipeline.until_appended().await;
     let leaves = reading.leaves.map(|(to, frame)| {

@@ -13,6 +13,7 @@ pub(crate) struct RequestCounts {
     by_key: [AtomicU64; KEYS],
     hops: AtomicU64,
     moved_here: AtomicU64,
+    lingered: AtomicU64,
 }
 
 /// Only its shard writes: no locked instruction is needed.
@@ -22,7 +23,12 @@ fn count_one(count: &AtomicU64) {
 
 impl Default for RequestCounts {
     fn default() -> Self {
-        Self { by_key: [const { AtomicU64::new(0) }; KEYS], hops: 0.into(), moved_here: 0.into() }
+        Self {
+            by_key: [const { AtomicU64::new(0) }; KEYS],
+            hops: 0.into(),
+            moved_here: 0.into(),
+            lingered: 0.into(),
+        }
     }
 }
 
@@ -37,7 +43,12 @@ impl RequestCounts {
         count_one(&self.hops);
     }
 
-    /// A connection of another shard has.
+    /// A fetch lingers.
+    pub(crate) fn on_linger(&self) {
+        count_one(&self.lingered);
+    }
+
+    /// A connection of another shard has come.
     pub(crate) fn on_moved_here(&self) {
         count_one(&self.moved_here);
     }
@@ -62,6 +73,11 @@ pub(crate) fn put_counts(shards: &[RequestCounts], out: &mut String) {
             "weir_connections_moved_total",
             "Connections that went to the shard which has their work.",
             sum(|shard| &shard.moved_here),
+        ),
+        (
+            "weir_fetches_lingered_total",
+            "Fetches that waited for more batches, weir.fetch.linger.ms at most.",
+            sum(|shard| &shard.lingered),
         ),
     ] {
         let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {count}");

@@ -2,6 +2,7 @@
 //! decides.
 
 use crate::fetching::fetch_sessions::FetchSessions;
+use crate::fetching::linger::Lingers;
 use crate::fetching::parked_fetches::ParkedFetches;
 use crate::fetching::replica_sessions::ReplicaSessions;
 use crate::fetching::share::FetchShare;
@@ -140,6 +141,7 @@ pub(crate) struct Shard {
     spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
     spare_shares: RefCell<Vec<Box<FetchShare>>>,
     pub(crate) parked_fetches: ParkedFetches,
+    pub(crate) lingers: Lingers,
     pub(crate) request_memory: RequestMemory,
     /// Of answers to fetches, and of all others: heavy reading keeps nobody from large metadata.
     pub(crate) answer_memory: Rc<AnswerMemory>,
@@ -206,6 +208,7 @@ impl Shard {
             spare_pieces: RefCell::default(),
             spare_shares: RefCell::default(),
             parked_fetches: ParkedFetches::default(),
+            lingers: Lingers::new(node.config.fetch_linger),
             request_memory: RequestMemory::new(node.config.queued_request_bytes_max / shards),
             answer_memory: AnswerMemory::new(node.config.queued_answer_bytes_max / shards),
             other_answer_memory: AnswerMemory::new(node.config.queued_answer_bytes_max / shards),

@@ -7,6 +7,7 @@
 use crate::api::authorized::Rights;
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetching::fetch_sessions::Part;
+use crate::fetching::parked_fetches::ParkedState;
 use crate::fetching::share::{Entry, FetchShare};
 use crate::fetching::{held_back, nearest, replica_sessions};
 use crate::network::answer::Outcome;
@@ -22,6 +23,7 @@ use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,6 +108,8 @@ async fn serve(
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
     let wait_ms = fetch.max_wait_ms.clamp(0, wait_max_ms) as u64;
     let deadline = came + Duration::from_millis(wait_ms);
+    let consumer = request.peer.filter(|_| may_linger(fetch));
+    let has_lingered = linger(shard, consumer, came, deadline).await;
     let open = shard.requests.open(0);
     let mut share = shard.take_share();
     let mut moved = None;
@@ -151,6 +155,10 @@ async fn serve(
     }
     share.trim(bytes_asked);
     held_back::count(shard, fetch, &share);
+    if let Some(peer) = consumer {
+        let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
+        shard.lingers.on_answer(peer, has_lingered, clock::now(), tail);
+    }
     let head = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
     let outcome = respond(shard, request, fetch, head, Some(part), &mut share);
     if let Some(moved) = moved {
@@ -158,6 +166,21 @@ async fn serve(
     }
     shard.give_back_shares([share]);
     Some(outcome)
+}
+
+/// Whether it is a consumer's that is ready to wait. Producers wait for what followers read.
+fn may_linger(fetch: &FetchRequest<'_>) -> bool {
+    fetch.replica_id < 0 && fetch.max_wait_ms > 0 && fetch.min_bytes > 0
+}
+
+/// Waits for more batches, if this consumer does.
+async fn linger(shard: &Shard, consumer: Option<SocketAddr>, came: Nanos, deadline: Nanos) -> bool {
+    let Some(until) = consumer.and_then(|peer| shard.lingers.until(peer, came)) else {
+        return false;
+    };
+    shard.request_counts().on_linger();
+    timer::sleep_until(until.min(deadline)).await;
+    true
 }
 
 /// Reads what is stale of the request's partitions: here, and on the shards that own the rest.
@@ -194,11 +217,15 @@ async fn gather(
     }
     let involved = owners.count_ones().max(1) as usize;
     let reading = Reading { bytes_max: reading.bytes_max / involved, ..reading };
+    let is_read =
+        owners & 1 << (shard.id() % 64) == 0 || read_cached(shard, &image, fetch, reading, share);
+    // Else the others would wake this shard for a fetch that is long answered.
+    let wait = reading.wait && !share.is_enough(fetch.min_bytes);
     let mut others = 0usize;
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         if stale.others && owners & 1 << (to % 64) != 0 {
             let mut theirs = shard.take_share_to_send();
-            theirs.asked = Some((reading.bytes_max, reading.wait));
+            theirs.asked = Some((reading.bytes_max, wait));
             let (frame, image) = (request.clone(), Arc::clone(&image));
             let sent = clock::now();
             let message = Message::Fetch { frame, image, token: open.token, share: theirs, sent };
@@ -206,7 +233,7 @@ async fn gather(
             others += 1;
         }
     }
-    if owners & 1 << (shard.id() % 64) != 0 && !read_cached(shard, &image, fetch, reading, share) {
+    if !is_read {
         read_with_disk(shard, &image, fetch, reading, share).await;
     }
     while others > 0 {
@@ -230,15 +257,17 @@ pub(crate) fn read_owned(
     share.from = shard.id();
     shard.parked_fetches.unpark(token);
     let reading = Reading { token, bytes_max, wait, again: false };
-    let all_cached = {
+    let (all_cached, min_bytes) = {
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
-        read_cached(shard, &image, &fetch, reading, &mut share)
+        (read_cached(shard, &image, &fetch, reading, &mut share), fetch.min_bytes)
     };
     let to = usize::from(token.shard);
     if all_cached {
-        if wait && share.bytes == 0 {
-            shard.parked_fetches.park(&request, image, token, bytes_max);
+        let is_enough = share.is_enough(min_bytes);
+        if wait && (is_enough || share.bytes == 0) {
+            let state = if is_enough { ParkedState::Due } else { ParkedState::Waits };
+            shard.parked_fetches.park(&request, image, token, bytes_max, state);
         }
         shard.mailbox.send(to, Message::Fetched { token, share });
         return;

@@ -1,0 +1,127 @@
+//! A consumer that keeps up with busy partitions is answered once in `weir.fetch.linger.ms`, not once a batch: a fetch
+//! costs both sides about the same whether it brings one small batch or ten.
+//!
+//! A fetch lingers only while that brings several batches. Nobody waits who is behind, who is answered seldom, or (but for a
+//! rare try) whose one producer sends the next batch only when the last was read.
+
+use runtime::clock::Nanos;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// After a linger in vain so many quick answers go without one: four times as many each time.
+const SKIPS_MIN: u16 = 4;
+const SKIPS_MAX: u16 = 4096;
+
+/// What an answer brought that was small, and all that there was.
+#[derive(Clone, Copy)]
+pub(crate) struct Tail {
+    /// The HighWatermarks of its partitions, added up: another number once anything was written.
+    pub(crate) ends: i64,
+    pub(crate) has_several_batches: bool,
+}
+
+#[derive(Default)]
+struct Consumer {
+    /// `weir.fetch.linger.ms` after its last answer.
+    rested_at: Nanos,
+    ends: i64,
+    lingers: bool,
+    skips_left: u16,
+    skips: u16,
+}
+
+/// The consumers of a shard, by their connections.
+pub(crate) struct Lingers {
+    linger: Duration,
+    consumers: RefCell<BTreeMap<SocketAddr, Consumer>>,
+}
+
+impl Lingers {
+    pub(crate) fn new(linger: Duration) -> Self {
+        Self { linger, consumers: RefCell::default() }
+    }
+
+    /// Until when a fetch that comes now is not looked at.
+    pub(crate) fn until(&self, peer: SocketAddr, now: Nanos) -> Option<Nanos> {
+        let consumers = self.consumers.borrow();
+        let consumer = consumers.get(&peer)?;
+        (consumer.lingers && now < consumer.rested_at).then_some(consumer.rested_at)
+    }
+
+    /// A fetch is answered. `tail` looks at what with.
+    pub(crate) fn on_answer(
+        &self,
+        peer: SocketAddr,
+        has_lingered: bool,
+        now: Nanos,
+        tail: impl FnOnce() -> Option<Tail>,
+    ) {
+        let mut consumers = self.consumers.borrow_mut();
+        let consumer = consumers.entry(peer).or_default();
+        let is_quick = now < consumer.rested_at;
+        (consumer.rested_at, consumer.lingers) = (now + self.linger, false);
+        let Some(tail) = (has_lingered || is_quick).then(tail).flatten() else { return };
+        if std::mem::replace(&mut consumer.ends, tail.ends) == tail.ends {
+            return;
+        }
+        match (has_lingered, tail.has_several_batches) {
+            (false, _) => consumer.skips_left = consumer.skips_left.saturating_sub(1),
+            (true, true) => consumer.skips /= 2,
+            (true, false) => {
+                consumer.skips = (4 * consumer.skips).clamp(SKIPS_MIN, SKIPS_MAX);
+                consumer.skips_left = consumer.skips;
+            }
+        }
+        consumer.lingers = consumer.skips_left == 0;
+    }
+
+    /// Its connection has ended.
+    pub(crate) fn end(&self, peer: SocketAddr) {
+        self.consumers.borrow_mut().remove(&peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FETCHES: i64 = 10_000;
+
+    /// How many fetches linger of one who asks again at once, and is answered after `takes_us`.
+    fn lingered(linger_ms: u64, takes_us: u64, tail: impl Fn(i64, bool) -> Option<Tail>) -> i64 {
+        let lingers = Lingers::new(Duration::from_millis(linger_ms));
+        let (peer, mut now, mut count) = (SocketAddr::from(([10, 0, 0, 1], 9)), Nanos(1), 0);
+        for number in 1..=FETCHES {
+            let until = lingers.until(peer, now);
+            assert!(until.is_none_or(|until| until.since(now) <= linger_ms * 1_000_000));
+            now = until.unwrap_or(now) + Duration::from_micros(takes_us);
+            count += i64::from(until.is_some());
+            lingers.on_answer(peer, until.is_some(), now, || tail(number, until.is_some()));
+        }
+        lingers.end(peer);
+        assert!(lingers.consumers.borrow().is_empty());
+        count
+    }
+
+    fn busy(ends: i64, has_lingered: bool) -> Option<Tail> {
+        Some(Tail { ends, has_several_batches: has_lingered })
+    }
+
+    #[test]
+    fn who_keeps_up_with_busy_partitions_lingers() {
+        assert_eq!(lingered(1, 100, busy), FETCHES - 2);
+        let with_gaps = |ends, has_lingered| busy(ends, has_lingered && ends % 11 != 0);
+        assert!(lingered(1, 100, with_gaps) > FETCHES / 2);
+    }
+
+    #[test]
+    fn nobody_lingers_for_whom_it_gathers_nothing() {
+        assert_eq!(lingered(0, 100, busy), 0, "not wanted");
+        assert_eq!(lingered(1, 1_000, busy), 0, "seldom answered");
+        assert_eq!(lingered(1, 100, |_, _| None), 0, "behind");
+        assert_eq!(lingered(1, 100, |_, _| busy(7, true)), 1, "nothing is written");
+        assert_eq!(lingered(1, 100, |ends, _| busy(ends, false)), 8, "its producer waits for it");
+    }
+}
