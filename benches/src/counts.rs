@@ -6,7 +6,8 @@
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
-use std::net::{SocketAddr, TcpStream};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 use wire::ApiKey;
@@ -19,28 +20,59 @@ static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Countin
 const REQUESTS: u64 = 2_000;
 const PARTITIONS: i32 = 4;
 
-/// One connection, one request at a time, one shard: what the broker does depends on nothing else.
+/// A broker in this process, with the one client that it has: what it does depends on nothing else. It serves until the process ends.
+struct Broker {
+    client: Client,
+    metrics: SocketAddr,
+    _dir: TemporaryDir,
+}
+
+impl Broker {
+    fn start(shards: &str) -> Self {
+        let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
+        // An address of its own: on the usual one somebody else may take the port first.
+        let free = TcpListener::bind("127.0.0.30:0").and_then(|free| free.local_addr());
+        let metrics = free.expect("a port");
+        let pairs = [
+            ("log.dirs", dir.path().to_str().expect("a name of letters")),
+            ("listeners", "127.0.0.1:0"),
+            ("weir.metrics.listen", &metrics.to_string()),
+            ("weir.shards", shards),
+            ("weir.tail.cache.bytes", "16777216"),
+        ];
+        let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let config = broker::config::Config::from_pairs(pairs).expect("good settings");
+        let (sender, receiver) = channel();
+        let serving = runtime::thread::spawn("broker", None, move || {
+            let ready = |addresses: &[SocketAddr], _| {
+                sender.send(addresses[0]).expect("someone waits");
+            };
+            broker::server::run(config, Box::new(ready)).expect("it starts");
+        });
+        serving.expect("a thread");
+        let address = receiver.recv().expect("it starts");
+        let mut client = Client::new(TcpStream::connect(address).expect("it listens"), 1 << 20);
+        create_topic(&mut client, "t", PARTITIONS);
+        Self { client, metrics, _dir: dir }
+    }
+
+    fn hops(&self) -> u64 {
+        let (mut stream, mut told) =
+            (TcpStream::connect(self.metrics).expect("it listens"), String::new());
+        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").expect("it reads");
+        stream.read_to_string(&mut told).expect("it answers");
+        let hops = told.lines().find_map(|line| line.strip_prefix("weir_shard_hops_total "));
+        hops.and_then(|hops| hops.parse().ok()).expect("hops are told")
+    }
+}
+
 fn main() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
-    let pairs = [
-        ("log.dirs", dir.path().to_str().expect("a name of letters")),
-        ("listeners", "127.0.0.1:0"),
-        ("weir.shards", "1"),
-        ("weir.tail.cache.bytes", "16777216"),
-    ];
-    let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let config = broker::config::Config::from_pairs(pairs).expect("good settings");
-    let (sender, receiver) = channel();
-    let serving = runtime::thread::spawn("broker", None, move || {
-        let ready = |addresses: &[SocketAddr], _| {
-            sender.send(addresses[0]).expect("someone waits");
-        };
-        broker::server::run(config, Box::new(ready)).expect("it starts");
-    });
-    let address = receiver.recv().expect("it starts");
-    let stream = TcpStream::connect(address).expect("it listens");
-    let mut client = Client::new(stream, 1 << 20);
-    create_topic(&mut client, "t", PARTITIONS);
+    let mut one = Broker::start("1");
+    of_one_shard(&mut one.client);
+    of_two_shards(&mut Broker::start("2"));
+}
+
+fn of_one_shard(client: &mut Client) {
     let records = batch(25, 100);
     let thousands = (REQUESTS * 25 * PARTITIONS as u64) as f64 / 1000.0;
     for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
@@ -62,19 +94,51 @@ fn main() {
     let newest = (4 * REQUESTS as i64 - 1) * 25;
     for (name, first, step) in [("from disk", 0, 25), ("from memory", newest, 0)] {
         let fetches: Vec<Vec<u8>> =
-            (0..REQUESTS as i64).map(|number| fetch_frame(first + number * step)).collect();
+            (0..REQUESTS as i64).map(|number| fetch_frame([first + number * step; _])).collect();
         let mut bytes = 0;
         let mut all = || bytes = fetches.iter().map(|f| client.exchange(f).len() as u64).sum();
         all();
         shown(&format!("fetch 25 x 100 B, 4 partitions, {name}"), thousands, all);
         assert!(bytes > REQUESTS * PARTITIONS as u64 * records.len() as u64, "{bytes}");
     }
-    // The broker serves until the process ends.
-    drop(serving);
 }
 
-fn fetch_frame(offset: i64) -> Vec<u8> {
-    let asks: Vec<_> = (0..PARTITIONS).map(|partition| FetchAsk { partition, offset }).collect();
+/// Small batches, each read as soon as it is there. Half of the partitions are the other shard's, whichever has the connection.
+fn of_two_shards(broker: &mut Broker) {
+    let (records, mut ends) = (batch(25, 100), [0; PARTITIONS as usize]);
+    for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
+        let (hops, sleeps) = (broker.hops(), wake_ups());
+        for partition in (0..PARTITIONS).cycle().take(REQUESTS as usize) {
+            broker.client.exchange(&frame(ApiKey::Produce, 9, |out| {
+                let batches = [(partition, &records[..])].into_iter();
+                produce::put_request(out, 9, acks, 1000, TopicRef::Name("t"), batches);
+            }));
+            assert!(broker.client.exchange(&fetch_frame(ends)).len() > records.len());
+            ends[partition as usize] += 25;
+        }
+        for (what, count) in [("wake-ups", wake_ups() - sleeps), ("hops", broker.hops() - hops)] {
+            let count = count as f64 * 1000.0 / (REQUESTS * 25) as f64;
+            println!("two shards, 25 x 100 B and its reader, {name}: {what}\t{count:.3}");
+        }
+    }
+}
+
+/// How often the threads of brokers have slept.
+fn wake_ups() -> u64 {
+    let own = std::process::id().to_string();
+    let threads = std::fs::read_dir("/proc/self/task").expect("Linux").flatten();
+    let of = |thread: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let told = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+        // The kernel's workers come and go.
+        told?.trim().parse::<u64>().ok().filter(|_| !status.contains("iou-wrk"))
+    };
+    threads.filter(|thread| thread.file_name() != *own).filter_map(of).sum()
+}
+
+fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
+    let asks = (0..).zip(offsets).map(|(partition, offset)| FetchAsk { partition, offset });
+    let asks: Vec<_> = asks.collect();
     let limits = FetchLimits { partition_max_bytes: 3_000, ..FETCH_LIMITS };
     frame(ApiKey::Fetch, 12, |out| {
         fetch::put_request(out, 12, limits, "t", TopicId::ZERO, &asks);

@@ -2,6 +2,7 @@
 
 use model::{ErrorCode, RecordBatch, TopicId};
 use runtime::buffer::SharedBytes;
+use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
@@ -17,6 +18,8 @@ use wire::messages::{
 
 pub(crate) const TOPIC_ID: TopicId = TopicId([7; 16]);
 const BASE_OFFSET_BYTES: usize = 8;
+/// Between two answers, as `weir.fetch.linger.ms` has it: else the bare server would do more than a broker.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// Batches that the reader has not got yet, each with its base offset.
 pub(crate) struct Unread {
@@ -24,12 +27,19 @@ pub(crate) struct Unread {
     batches: RefCell<Vec<Vec<(i64, SharedBytes)>>>,
     is_read: Cell<bool>,
     came: Notify,
+    answered: Cell<Nanos>,
 }
 
 impl Unread {
     pub(crate) fn new(partitions: usize) -> Self {
         let (ends, batches) = (vec![0; partitions].into(), vec![Vec::new(); partitions].into());
-        Self { ends, batches, is_read: Cell::new(false), came: Notify::default() }
+        Self {
+            ends,
+            batches,
+            is_read: Cell::new(false),
+            came: Notify::default(),
+            answered: Cell::default(),
+        }
     }
 
     /// Gives a batch of a frame its offsets; returns the first.
@@ -61,7 +71,9 @@ impl Unread {
     ) {
         let until = clock::now() + Duration::from_millis(request.max_wait_ms as u64);
         let has_some = || self.batches.borrow().iter().any(|one| !one.is_empty()).then_some(());
+        timer::sleep_until(self.answered.get() + LINGER).await;
         timer::before(Some(until), self.came.until(has_some)).await;
+        self.answered.set(clock::now());
         let (mut batches, ends) = (self.batches.borrow_mut(), self.ends.borrow());
         let asked = || request.partitions().map(|asked| asked.partition as usize);
         let results = asked().map(|at| FetchResult {

@@ -34,8 +34,8 @@ fn tolerance(name: &str) -> (f64, f64) {
     match what {
         "allocations" => (0.02, 0.5),
         // Completions that come together are reaped together: that is chance.
-        "enters" => (0.5, 0.5),
-        "submissions" | "writes" | "syncs" | "KB written" => (0.06, 0.5),
+        "enters" | "wake-ups" => (0.5, 0.5),
+        "submissions" | "hops" | "writes" | "syncs" | "KB written" => (0.06, 0.5),
         _ => (0.03, 0.0),
     }
 }
