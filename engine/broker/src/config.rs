@@ -229,8 +229,9 @@ impl Values {
     fn tail_shared(&self) -> TailShared {
         match self.text("weir.tail.shared") {
             "auto" => TailShared::Auto,
-            "none" => TailShared::Nowhere,
-            dir => TailShared::In(dir.into()),
+            "none" | "" => TailShared::Nowhere,
+            // The next start, or a repair, may have another working directory.
+            dir => TailShared::In(std::path::absolute(dir).unwrap_or_else(|_| dir.into())),
         }
     }
 

@@ -88,6 +88,13 @@ pub(crate) fn tell_left(left: &LeftTails) {
     if left.bytes() > 0 {
         info!("the last process left {} bytes in memory", left.bytes());
     }
+    if left.damaged > 0 {
+        warning!(
+            "{} slabs of the memory that the last process left are damaged, and passed over: acks=1 records of its last \
+             second may be lost",
+            left.damaged
+        );
+    }
     if let Some((path, why)) = left.unusable.first() {
         info!(
             "{} files of brokers' memory are passed over, as {}: {why}; if a kill of this broker left one, its newest \

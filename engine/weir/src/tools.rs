@@ -6,12 +6,13 @@ use quorum::Survivor;
 use runtime::{Io, Runtime};
 use std::collections::BTreeMap;
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
-use storage::tools::repair::{Examined, GivenUp, examine, mend};
+use storage::tools::repair::{Examined, GivenUp, examine, mend, quarantine_kept};
 use storage::{LeftTails, StorageError};
 
 const DAMAGED: u8 = 3;
@@ -183,6 +184,7 @@ async fn repair_dir(
         );
         if give_up == Some(GivenUp::FromDamage) && is_chosen(&name) {
             chosen.insert(finding.partition, GivenUp::FromDamage);
+            save_memory(dir, &in_memory, finding.partition).await?;
         } else {
             left = true;
         }
@@ -201,10 +203,10 @@ async fn repair_dir(
         if give_up == Some(GivenUp::Unreadable) && is_chosen(&name) {
             if damaged(found.partition) {
                 say!("  it is damaged as well: nothing was taken out; cut it first");
-            } else if !in_memory.of(found.partition).is_empty() {
+            } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
                 // They would not follow on a segment that has become shorter.
                 say!(
-                    "  records of it are in memory: nothing was taken out; start and stop the broker first"
+                    "  records of it may be in memory: nothing was taken out; start and stop the broker first, and repair as its user"
                 );
                 left = true;
             } else {
@@ -240,11 +242,42 @@ async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
     let left = LeftTails::find(&[(dir.to_owned(), id)], None).await;
     if left.bytes() > 0 {
         say!(
-            "  {} bytes are in memory that outlives the broker: its next start takes them over",
+            "  {} bytes are in memory that outlives the broker: its next start takes over what follows on a partition's end",
             left.bytes()
         );
     }
+    if left.damaged > 0 {
+        say!("  {} slabs of that memory are damaged: what they held is lost", left.damaged);
+    }
+    if is_hidden(dir, &left) {
+        say!(
+            "  the broker's user has memory that is not looked at: repair as that user to see what it holds"
+        );
+    }
     left
+}
+
+/// Whether the broker ran as another user, who has left memory.
+#[allow(clippy::disallowed_methods)]
+fn is_hidden(dir: &Path, left: &LeftTails) -> bool {
+    let user = |path: &Path| std::fs::metadata(path).ok().map(|file| file.uid());
+    let broker = user(&dir.join("memory"));
+    let is_brokers = |(path, _): &(PathBuf, _)| user(path) == broker;
+    broker != user(Path::new("/proc/self")) && left.unusable.iter().any(is_brokers)
+}
+
+/// What memory has of a partition that is cut is copied, and told.
+async fn save_memory(dir: &Path, left: &LeftTails, id: TopicPartition) -> Result<(), StorageError> {
+    let slabs = left.of(id);
+    if !slabs.is_empty() {
+        let to = quarantine_kept(dir, id, &slabs).await?;
+        say!(
+            "  its newest records are in memory: the next start puts them back if memory has all from the cut on, and drops \
+             them otherwise; a copy is in {}",
+            to.display()
+        );
+    }
+    Ok(())
 }
 
 /// What was done to those that were chosen.

@@ -269,6 +269,59 @@ fn repair_shortens_no_segment_that_memory_has_more_of() {
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
 }
 
+#[test]
+fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
+    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let mut client = broker.client();
+    create(&mut client, "t", &[]);
+    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+    for offset in 0..20 {
+        assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
+    }
+    runtime::process::terminate(broker.child.id());
+    assert!(broker.child.wait().unwrap().success());
+    let dir = broker.dir.path().to_owned();
+    let repair = |flags: &[&str]| {
+        let mut repair = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+        String::from_utf8(repair.arg("repair").args(flags).arg(&dir).output().unwrap().stdout)
+            .unwrap()
+    };
+    // Memory has it for half a second.
+    let is_in_memory = (0..10).any(|_| {
+        broker.kill_and_start_again();
+        assert_eq!(broker.client().produce("t", 1, &good).unwrap().0, 0);
+        let _ = broker.child.kill();
+        let _ = broker.child.wait();
+        repair(&[]).contains("bytes are in memory")
+    });
+    assert!(is_in_memory);
+    let inside = |dir| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    let log = inside(dir.join("partitions")).next().unwrap().join("00000000000000000000.log");
+    let mut bytes = std::fs::read(&log).unwrap();
+    bytes[2 * good.len() + 100] ^= 0xff;
+    std::fs::write(&log, &bytes).unwrap();
+    let told = repair(&["--cut"]);
+    assert!(told.contains("a copy is in"), "{told}");
+    let mut kept = inside(dir.join("quarantine")).flat_map(inside);
+    let copy = kept.find(|path| path.extension().is_some_and(|end| end == "memory")).unwrap();
+    assert!(std::fs::read(copy).unwrap().ends_with(&good[16..]));
+    broker.kill_and_start_again();
+    assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
+}
+
+#[test]
+fn without_memory_that_lasts_it_starts_and_loses_nothing() {
+    // None, missing, no tmpfs, not to be written.
+    for dir in ["", "/dev/shm/weir-has-no-such-directory", ".", "/proc"] {
+        let mut broker = Broker::start(&["--weir.tail.shared", dir]);
+        create(&mut broker.client(), "t", &[]);
+        let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+        assert_eq!(broker.client().produce("t", 1, &good), Some((0, 0)));
+        broker.kill_and_start_again();
+        assert_eq!(broker.client().produce("t", 1, &good), Some((0, 1)), "{dir:?}");
+    }
+}
+
 /// What `repair --cut` takes away of the last file is kept, and a directory of an older version is mended to its end.
 #[test]
 fn what_repair_cuts_is_kept_in_quarantine() {

@@ -7,6 +7,7 @@
 use model::{LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
 use runtime::lasting::{LABEL_BYTES, LeftChunk};
 use runtime::left_memory::LeftMemory;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -120,6 +121,8 @@ pub struct LeftTails {
     held: Vec<usize>,
     /// Chunks by partition, each with the number of its memory.
     slabs: BTreeMap<TopicPartition, Vec<(usize, LeftChunk, KeptSlab)>>,
+    /// Slabs of this broker that do not say any more where they belong.
+    pub damaged: usize,
     /// Files of such memory that were passed over, whosever they are, and why.
     pub unusable: Vec<(PathBuf, std::io::Error)>,
 }
@@ -161,7 +164,15 @@ impl LeftTails {
     fn among(memories: impl Iterator<Item = LeftMemory>, ids: &[TopicId], owner: &Path) -> Self {
         let mut left = Self::default();
         for memory in memories {
-            let Ok(chunks) = memory.chunks(is_label) else { continue };
+            let damaged = Cell::new(0);
+            let is_whole = |label: &_| {
+                damaged.set(damaged.get() + usize::from(!is_label(label)));
+                is_label(label)
+            };
+            let Ok(chunks) = memory.chunks(is_whole) else { continue };
+            if memory.is_of(owner) {
+                left.damaged += damaged.get();
+            }
             let is_old = memory.left_for() > ABANDONED_AFTER;
             if chunks.is_empty() {
                 let _ = memory.remove();

@@ -9,6 +9,7 @@ use crate::directory::notes::{self, STOPPED_IN_EPOCH};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournals, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay, replay_known};
+use crate::log::left_tails::KeptSlab;
 use crate::log::log::{Log, open_file};
 use crate::log::open::apply;
 use crate::log::recovery::{Walk, walk};
@@ -297,6 +298,26 @@ async fn remove_journals_but_the_first(
     }
     let dir = data_dir.join("journal");
     fs::sync_dir(&dir).await.map_err(|error| StorageError::of(&dir, "sync", &error))
+}
+
+/// Copies what memory has of a partition that is to be cut, and says where to: a start drops what does not follow on the cut.
+///
+/// # Errors
+/// The disk's.
+pub async fn quarantine_kept(
+    data_dir: &Path,
+    partition: TopicPartition,
+    slabs: &[KeptSlab],
+) -> Result<PathBuf, StorageError> {
+    assert!(!slabs.is_empty(), "there is something to keep");
+    let to = quarantine_dir(data_dir, partition)?;
+    for KeptSlab { segment, position, bytes } in slabs {
+        let path = to.join(format!("{:020}-{position}-{}.memory", segment.0, bytes.len()));
+        fs::replace(&path, bytes)
+            .await
+            .map_err(|error| StorageError::of(&path, "write", &error))?;
+    }
+    Ok(to)
 }
 
 /// A new directory for what goes of a partition.
