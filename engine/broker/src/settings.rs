@@ -356,7 +356,7 @@ settings! {
     "weir.replica.mode" = "member", Text("member|shadow"),
     "shadow: this broker stays fenced; it copies the partitions that it is given, and is never in sync or elected";
     "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
-    "A follower that holds up acks=all for so long, while enough others keep up, is not in sync for a while; 0: never";
+    "A follower or leader that holds up acks=all for so long, while enough others keep up, is not in sync for a while; 0: never";
     "replica.high.watermark.checkpoint.interval.ms" = "5000", Long("MS", 1, MAX),
     "How often it is noted which records are committed, so that they can be read at once after a start";
     "weir.shadow.of" = "", Text("HOST:PORT[,...]"),

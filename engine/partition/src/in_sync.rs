@@ -4,6 +4,7 @@
 //! counts for those it adds, not for those it takes out. One proposal at a time; only an answer that surely says that it
 //! was not carried out, or a newer state of the partition, ends it.
 
+use crate::leader::Leader;
 use model::{BrokerId, Offset};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -104,6 +105,14 @@ pub struct InSyncReplicas {
     proposed: Option<Proposal>,
     /// What enough replicas had, and how many looks ago.
     mark: (Offset, u8),
+    /// Where the log ended, and for how many looks the disk here has not got there.
+    owed: (Offset, u8),
+    /// What followers could have at the last look, and whether that was more than at the one before.
+    given: (Offset, bool),
+    /// So many more times they must take something new within a look, before they count as quick.
+    doubts: u8,
+    /// The controller has heard that another is to lead.
+    has_given_way: bool,
     /// All replicas but the leader.
     /// Boxed, for a node of the tree has room for eleven.
     others: BTreeMap<BrokerId, Box<Replica>>,
@@ -136,6 +145,11 @@ impl InSyncReplicas {
             is_recovering: false,
             proposed: None,
             mark: (Offset::ZERO, 0),
+            owed: (log_end, 0),
+            given: (log_end, false),
+            // Who leads in another's place hands on only to who is known to be quick: all disks may be slow.
+            doubts: if placement.replicas.first() == Some(&me) { 0 } else { LOOKS_UNTIL_SLOW },
+            has_given_way: false,
             others: BTreeMap::new(),
         };
         replicas.on_metadata(placement, registered, now_ms);
@@ -161,6 +175,7 @@ impl InSyncReplicas {
             }
             self.is_recovering = placement.is_recovering;
             self.proposed = None;
+            self.has_given_way = false;
             self.others.retain(|id, _| placement.replicas.contains(id));
             for id in placement.replicas.iter().filter(|id| **id != self.me) {
                 let new = Replica { epoch: -1, ..Replica::default() };
@@ -297,6 +312,61 @@ impl InSyncReplicas {
             false => (ends().filter(enough_have).max().unwrap_or(Offset::ZERO), 0),
         };
         has_slow
+    }
+
+    /// Looks whether the disk here holds up the others; to be called with `look_for_slow`.
+    pub fn look_at_own_disk(&mut self, own: &Leader) {
+        let (owed, looks) = self.owed;
+        // What a full disk has dropped is not owed.
+        self.owed = match own.reached() < owed.min(own.log_end()) {
+            true => (owed, looks.saturating_add(1)),
+            false => (own.log_end(), 0),
+        };
+        // With the disk the metadata goes on, and tells who leads.
+        self.has_given_way &= self.owed.1 > 0;
+        let (given, is_new) = self.given;
+        self.doubts = match self.least_in_sync().unwrap_or(self.began_at) >= given {
+            true => self.doubts.saturating_sub(u8::from(is_new)),
+            false => LOOKS_UNTIL_SLOW,
+        };
+        self.given = (given.max(own.written()), own.written() > given);
+        assert!(self.began_at <= self.given.0, "what was there before is nothing new");
+    }
+
+    /// Whether another is to lead: the disk here holds up followers that are quick, and enough without it.
+    #[must_use]
+    pub fn gives_way(&self, own: &Leader) -> bool {
+        let Some(others_have) = self.least_in_sync() else { return false };
+        let (owed, looks) = self.owed;
+        // A disk that writes nothing leaves them nothing to be quicker with: it is given longer.
+        let patience = if others_have > own.reached() { LOOKS_UNTIL_SLOW } else { LOOKS_KEPT_OUT };
+        let is_slow = own.reached() < owed.min(own.log_end()) && looks >= patience;
+        let are_enough = self.in_sync.len() > self.followers_needed() + 1;
+        // Each of them: the controller chooses.
+        let mut others = self.in_sync.iter().filter_map(|id| self.others.get(id));
+        let may_lead = others.all(|one| one.registered.is_some() && one.slow_for == 0);
+        let is_settled = self.proposed.is_none() && !self.has_given_way;
+        is_slow && self.doubts == 0 && are_enough && may_lead && is_settled
+    }
+
+    /// The controller has heard of it.
+    pub fn on_given_way(&mut self) {
+        assert!(self.has_others(), "somebody else can lead");
+        self.has_given_way = true;
+    }
+
+    /// Whether another leads by now, though the metadata here may not say so: that, too, can wait for the disk.
+    #[must_use]
+    pub fn has_given_way(&self) -> bool {
+        self.has_given_way
+    }
+
+    /// What all followers in sync have; `None`: there are none, or one has not asked yet.
+    fn least_in_sync(&self) -> Option<Offset> {
+        let ends = self.in_sync.iter().filter_map(|id| self.others.get(id)).map(|one| one.end);
+        let least = ends.min().flatten();
+        assert!(least.is_none() || self.has_others(), "only followers have asked");
+        least
     }
 
     fn is_proposed(&self, id: BrokerId) -> bool {

@@ -147,6 +147,13 @@ impl Leader {
         self.written
     }
 
+    /// First offset that has not reached its level here, whatever others have.
+    #[must_use]
+    pub fn reached(&self) -> Offset {
+        assert!(self.reached <= self.written, "no level is below written");
+        self.reached
+    }
+
     /// `records` were appended at the log end, to be committed at `level`.
     pub fn on_appended(&mut self, records: i64, level: Level) {
         assert!(records > 0, "a batch has records");

@@ -1,5 +1,5 @@
 //! Tells the controllers in which data directory each replica is (KIP-858): what a disk that fails takes along, others lead
-//! then. So they do with a replica that fails alone: it is told as lost.
+//! then. So they do with a replica that fails alone, or leads on a slow disk: it is told as lost.
 
 use crate::cluster::controllers;
 use crate::observe::logging::warning;
@@ -36,7 +36,7 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
         let (image, moves) = (shard.image(), shard.moves.done.get());
         let moved = moved(&shard, &image);
         if !moved.is_empty()
-            && let Err(why) = tell(&shard, moved).await
+            && let Err(why) = tell(&shard, &moved).await
         {
             warning!(
                 "the controllers do not know which disk has which partitions, trying again: {why}"
@@ -45,6 +45,8 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
             timer::sleep(RETRY).await;
             continue;
         }
+        let lost = moved.iter().filter(|(_, directory)| *directory == LOST);
+        lost.filter_map(|(id, _)| shard.replica(*id)).for_each(|hosted| hosted.on_told_lost());
         let is_new = || {
             let has_failed = shard.membership.has_failed.take();
             let has_moved = moves != shard.moves.done.get();
@@ -73,6 +75,10 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
             let is_spared = placed.in_sync.contains(&me) && placed.in_sync.len() > 1;
             return (is_alone && is_spared && told != Some(LOST)).then_some((hosted.id, LOST));
         }
+        if hosted.gives_way() {
+            // Only while it leads: then it is told as back, and is in sync again once it has caught up.
+            return (told != Some(LOST)).then_some((hosted.id, LOST));
+        }
         let counted_on = [&placed.in_sync, &placed.eligible, &placed.last_eligible];
         let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
         let is_back = told == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
@@ -82,10 +88,10 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
     shard.all_hosted().iter().filter_map(is_at).take(AT_A_TIME).collect()
 }
 
-async fn tell(shard: &Shard, moved: Vec<(TopicPartition, TopicId)>) -> Result<(), String> {
+async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), String> {
     let mut directories: BTreeMap<TopicId, BTreeMap<TopicId, Vec<AssignedPartition>>> =
         BTreeMap::new();
-    for (id, directory) in moved {
+    for &(id, directory) in moved {
         let partitions = directories.entry(directory).or_default().entry(id.topic_id).or_default();
         partitions.push(AssignedPartition { partition_index: id.partition.0 });
     }

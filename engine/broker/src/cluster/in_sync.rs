@@ -1,6 +1,6 @@
 //! Who is in sync, as leaders on this shard propose it and the controller decides (KIP-497).
 
-use crate::cluster::controllers;
+use crate::cluster::{controllers, directories};
 use crate::observe::logging::warning_of;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::proposed::Proposed;
@@ -36,7 +36,7 @@ pub(super) async fn look_for_ever(shard: Rc<Shard>) {
     }
 }
 
-/// Looks for followers that hold up the others, for ever.
+/// Looks for replicas that hold up the others, for ever.
 pub(super) async fn look_for_slow(shard: Rc<Shard>) {
     let Some(after) = shard.node.config.member.as_ref().and_then(|member| member.slow_after) else {
         return;
@@ -44,7 +44,13 @@ pub(super) async fn look_for_slow(shard: Rc<Shard>) {
     loop {
         timer::sleep((after / u32::from(LOOKS_UNTIL_SLOW)).max(LOOK_MIN)).await;
         for id in shard.membership.watched.take() {
-            shard.replica(id).inspect(|hosted| hosted.look_for_slow(&*shard));
+            let Some(hosted) = shard.replica(id) else { continue };
+            hosted.look_for_slow(&*shard);
+            if hosted.gives_way() && directories::are_known(&shard.image()) {
+                hosted.complain("its disk holds up the other replicas: one of them is to lead");
+                shard.membership.has_failed.set(true);
+                shard.membership.changed.notify();
+            }
         }
     }
 }

@@ -279,6 +279,10 @@ impl HostedPartition {
         if self.closing.get() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+        if self.has_given_way() {
+            // The next leader would have it cut.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         let base = self.leader.borrow().log_end();
         if self.log.append(batch, base, epoch).is_err() {
             return Err(ErrorCode::KafkaStorageError);

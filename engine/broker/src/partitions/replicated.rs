@@ -113,8 +113,10 @@ impl HostedPartition {
         fetch: u64,
         has: Range<Offset>,
     ) -> Result<(), ErrorCode> {
+        // It is given no more than that, and is not late for what the disk here holds back.
+        let written = self.leader.borrow().written();
         let counted = match &mut *self.in_sync.borrow_mut() {
-            Some(in_sync) => in_sync.on_fetch(from, fetch, has, self.log.log_end(), now_ms()),
+            Some(in_sync) => in_sync.on_fetch(from, fetch, has, written, now_ms()),
             None => return Err(ErrorCode::NotLeaderOrFollower),
         };
         let is_new = counted.map_err(|why| match why {
@@ -139,16 +141,15 @@ impl HostedPartition {
         let advanced = self.leader.borrow_mut().on_others(all_have);
         self.release(host);
         self.on_advanced(host, advanced);
-        let (high_watermark, leader_epoch) = {
+        let (high_watermark, written, leader_epoch) = {
             let leader = self.leader.borrow();
-            (leader.high_watermark(), leader.epoch())
+            (leader.high_watermark(), leader.written(), leader.epoch())
         };
-        let log_end = self.log.log_end();
-        if all_have < log_end {
+        if all_have.min(high_watermark) < self.log.log_end() {
             host.watch_followers(self.id);
         }
         let proposal = match &mut *self.in_sync.borrow_mut() {
-            Some(in_sync) => in_sync.propose(high_watermark, log_end, now_ms, lag_ms_max),
+            Some(in_sync) => in_sync.propose(high_watermark, written, now_ms, lag_ms_max),
             None => None,
         };
         if let Some(proposal) = proposal {
@@ -158,12 +159,32 @@ impl HostedPartition {
 
     /// Proposes to go on without followers that hold up the others, and with them again later.
     pub(crate) fn look_for_slow(&self, host: &impl Host) {
-        let has_slow =
-            self.in_sync.borrow_mut().as_mut().is_some_and(InSyncReplicas::look_for_slow);
+        let has_slow = self.in_sync.borrow_mut().as_mut().is_some_and(|all| {
+            all.look_at_own_disk(&self.leader.borrow());
+            all.look_for_slow()
+        });
         if has_slow {
             host.watch_followers(self.id);
         }
         self.settle_others(host);
+    }
+
+    /// As `InSyncReplicas::gives_way`.
+    pub(crate) fn gives_way(&self) -> bool {
+        self.in_sync.borrow().as_ref().is_some_and(|all| all.gives_way(&self.leader.borrow()))
+    }
+
+    /// The controller was told that this replica is lost.
+    pub(crate) fn on_told_lost(&self) {
+        let mut in_sync = self.in_sync.borrow_mut();
+        if let Some(in_sync) = in_sync.as_mut().filter(|all| all.has_others()) {
+            in_sync.on_given_way();
+        }
+    }
+
+    /// As `InSyncReplicas::has_given_way`.
+    pub(super) fn has_given_way(&self) -> bool {
+        self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_given_way)
     }
 
     /// The controller has decided.

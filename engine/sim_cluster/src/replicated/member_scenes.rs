@@ -310,3 +310,96 @@ fn a_coordinator_that_reads_its_log_for_long_says_so() {
         assert_eq!(told.error_code, 0, "classic members know no such answer");
     });
 }
+
+/// Each operation takes from a second to minutes.
+const HANGS: u64 = 1_000_000;
+
+/// The first broker, too, looks for slow disks.
+fn calm_and_watchful(seed: u64, lag_ms: u64) -> Run {
+    let mut run = Run::new(seed, false);
+    run.settings = vec![
+        ("weir.replica.slow.ms", "80".to_owned()),
+        ("replica.lag.time.max.ms", lag_ms.to_string()),
+    ];
+    calmed(run)
+}
+
+#[test]
+fn others_lead_a_partition_whose_leaders_disk_hangs() {
+    // Followers get records from a disk that hangs only where there is a file, and memory that lasts.
+    for (seed, before) in [(0, 0), (0, 8), (1, 8), (2, 8), (3, 8)] {
+        let mut run = calm_and_watchful(seed, 250);
+        run.visit(async move |mut leaders| {
+            for value in 0..before {
+                leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
+                timer::sleep(Duration::from_millis(30)).await;
+            }
+        });
+        run.members[0].disk.set_slowness(HANGS);
+        let offset = run.visit(async |mut leaders| {
+            loop {
+                if let Some(offset) = leaders.produce(WIDE, 0, -1, &one_record(99)).await {
+                    break offset;
+                }
+            }
+        });
+        assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)), "seed {seed}");
+        // What is under way would take its time on a disk that is well again.
+        run.world.cut_power(run.members[0].machine);
+        run.heal(0);
+        run.start(1);
+        run.until_whole_for(Duration::from_millis(600));
+        let all = run.read_all();
+        assert!(all[&name_of(WIDE, 0)].contains(&(offset, 99)), "{all:?}");
+        run.elect_others();
+        assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)), "it is told as back");
+        assert_eq!(run.read_all(), all);
+    }
+}
+
+#[test]
+fn a_leader_that_has_given_way_takes_nothing_though_its_metadata_hangs() {
+    let mut run = calm_and_watchful(0, 250);
+    run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(1)).await.unwrap());
+    run.members[0].disk.set_slowness(HANGS);
+    // Its catalogue is to be written.
+    run.model().set(WIDE, "retention.ms", "999999999");
+    run.visit(
+        async |mut leaders| {
+            while leaders.produce(WIDE, 0, -1, &one_record(2)).await.is_none() {}
+        },
+    );
+    assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)));
+    let mut old = run.peer_of(1);
+    let told = run.visit(async move |_| old.produce(9, None, 1, (WIDE, 0), &one_record(3)).await);
+    assert_eq!(told.map(|(error, _)| error), Some(ErrorCode::NotLeaderOrFollower));
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_stays_where_it_is_needed_and_blames_nobody() {
+    let mut run = calm_and_watchful(0, 250);
+    run.model().set(WIDE, "min.insync.replicas", "3");
+    run.world.run_for(Duration::from_millis(50));
+    run.members[0].disk.set_slowness(HANGS);
+    let told = run.visit(async |mut leaders| leaders.produce(WIDE, 0, -1, &one_record(7)).await);
+    assert_eq!(told, None);
+    for _ in 0..40 {
+        run.world.run_for(Duration::from_millis(50));
+        assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
+        assert!(run.is_whole(), "{}", run.tell());
+    }
+}
+
+#[test]
+fn leadership_does_not_go_round_while_all_disks_are_slow() {
+    let mut run = calm_and_watchful(0, 30_000);
+    run.members.iter().for_each(|member| member.disk.set_slowness(1_000));
+    run.visit(async |mut leaders| {
+        for value in 0..30 {
+            leaders.produce(WIDE, 0, -1, &one_record(value)).await;
+        }
+    });
+    let wide = TopicId::from_random([1; 16]);
+    let epoch = run.model().cluster.topics[&wide].partitions[&0].leader_epoch;
+    assert!(epoch.0 <= 1, "{epoch:?}");
+}
