@@ -18,6 +18,11 @@ struct Side {
 }
 
 const WEIR: Side = Side { name: "weir", program: "weir", args: &WEIR_ARGS };
+const AS_BROKERS: Side = Side {
+    name: "weir, cores as brokers",
+    args: &[WEIR_ARGS[0], WEIR_ARGS[1], WEIR_ARGS[2], "--weir.shards.as.brokers", "true"],
+    ..WEIR
+};
 const FLOOR: Side = Side { name: "floor", program: "floor", args: &[] };
 
 const RATE: [&str; 2] = ["--rate", "300k"];
@@ -66,8 +71,9 @@ pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
     }
 }
 
-/// Both are held against the floor of acks=1.
-const FLOOR_ROWS: [(&Side, &str); 3] = [(&FLOOR, "1"), (&WEIR, "1"), (&WEIR, "all")];
+/// All are held against the floor of acks=1. With cores as brokers no batch hops, as none does in the bare server.
+const FLOOR_ROWS: [(&Side, &str); 5] =
+    [(&FLOOR, "1"), (&WEIR, "1"), (&WEIR, "all"), (&AS_BROKERS, "1"), (&AS_BROKERS, "all")];
 
 fn floor(rounds: usize) -> Done {
     let mut costs: [Vec<f64>; FLOOR_ROWS.len()] = Default::default();
@@ -82,21 +88,13 @@ fn floor(rounds: usize) -> Done {
             let (side, acks) = FLOOR_ROWS[row];
             costs[row].push(measure(side, acks, "/resources/broker/cpu_s_per_gb")?);
         }
-        let shown = |row: usize| format!("{:.3}", costs[row][round]);
-        println!(
-            "  round {}: floor {}, weir acks=1 {}, acks=all {}",
-            round + 1,
-            shown(0),
-            shown(1),
-            shown(2)
-        );
+        let shown = costs.each_ref().map(|costs| format!("{:.3}", costs[round]));
+        println!("  round {}: {}", round + 1, shown.join(", "));
     }
-    let [floor, one, all] = costs.map(median);
-    println!(
-        "median: floor {floor:.3}, weir acks=1 {one:.3}, ratio {:.2}, acks=all {all:.3}, ratio {:.2}",
-        one / floor,
-        all / floor
-    );
+    let costs = costs.map(median);
+    for ((side, acks), cost) in FLOOR_ROWS.into_iter().zip(costs) {
+        println!("median: {}, acks={acks} {cost:.3}, ratio {:.2}", side.name, cost / costs[0]);
+    }
     Ok(())
 }
 
