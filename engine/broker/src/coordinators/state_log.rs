@@ -220,6 +220,9 @@ pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Opti
 }
 
 /// Runs `body` with the partition that a name lives in, on the shard that owns it.
+///
+/// A broker that hears no controller may have been replaced, and its state be old. Its answer, a refusal too, leaves only once
+/// its followers have shown that it still leads.
 pub(crate) async fn at_home<M: Machine, T: Send + 'static, F>(
     shard: &Rc<Shard>,
     name: &str,
@@ -242,7 +245,13 @@ where
                 let loaded = timer::before(late_at, log.until_loaded(&owner)).await;
                 loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
             }
-            body(Rc::clone(&owner), log).await
+            let is_in_doubt = owner.node.is_cut_off() && log.hosted.has_others();
+            let before = log.written();
+            let answer = body(Rc::clone(&owner), Rc::clone(&log)).await;
+            if is_in_doubt && !answer.as_ref().is_err_and(|error| error.is_retriable()) {
+                log.confirm(&owner, before).await?;
+            }
+            answer
         })
         .await
 }
@@ -345,6 +354,27 @@ impl<M: Machine> StateLog<M> {
         let late_at = shard.image().has_peers().then(|| clock::now() + COMMITS_WITHIN);
         let durable = timer::before(late_at, self.until_durable(written)).await;
         durable.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
+    }
+
+    /// Waits until something behind `before` is committed; if nothing else is appended, an empty batch is.
+    async fn confirm(&self, shard: &Rc<Shard>, before: Written) -> Result<(), ErrorCode> {
+        let confirmed = async {
+            // So who is cut off for long has one such batch, however often it is asked.
+            self.until_durable(before).await?;
+            if self.written().end == before.end {
+                let mut builder = BatchBuilder::default();
+                let (batch, _) = RecordBatch::split_first(builder.gap(1)).expect("built just now");
+                self.hosted.append_own(shard, batch)?;
+            }
+            self.until_durable(Written { end: before.end.plus(1), ..before }).await
+        };
+        let confirmed = timer::before(Some(clock::now() + COMMITS_WITHIN), confirmed).await;
+        confirmed.and_then(Result::ok).ok_or(ErrorCode::NotCoordinator)
+    }
+
+    /// Where the log ends now.
+    fn written(&self) -> Written {
+        Written { end: self.hosted.leader.borrow().log_end(), failures: self.hosted.failures() }
     }
 
     pub(crate) async fn until_durable(&self, written: Written) -> Result<(), ErrorCode> {

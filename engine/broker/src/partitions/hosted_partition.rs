@@ -311,9 +311,8 @@ impl HostedPartition {
     /// Among replicas a leader counts with what it has synced, as its followers do, whenever its producer is answered: it
     /// may be elected again after a power cut, and must have what consumers have seen.
     fn committed_at(&self, level: Level) -> Level {
-        let has_others = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_others);
         let syncs = self.flushing.get().durability == Durability::Acks;
-        if has_others && syncs { Level::Durable } else { level }
+        if self.has_others() && syncs { Level::Durable } else { level }
     }
 
     /// Appends the broker's own records; they are synced. Returns where the log ends then.

@@ -49,6 +49,11 @@ impl HostedPartition {
         self.role.get() == Role::Follows && self.producers.in_doubt.get()
     }
 
+    /// Whether it is led here, and other brokers have it, too.
+    pub(crate) fn has_others(&self) -> bool {
+        self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_others)
+    }
+
     /// Is to the partition what the cluster's metadata says.
     pub(crate) fn obey<H: Host>(
         self: &Rc<Self>,

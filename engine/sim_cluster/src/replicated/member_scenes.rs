@@ -2,7 +2,7 @@
 
 use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as};
 use super::*;
-use crate::peer::{batch_of, one_record};
+use crate::peer::{Peer, batch_of, one_record};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use runtime::simulated::{Fault, Verb};
 use wire::messages::*;
@@ -402,4 +402,69 @@ fn leadership_does_not_go_round_while_all_disks_are_slow() {
     let wide = TopicId::from_random([1; 16]);
     let epoch = run.model().cluster.topics[&wide].partitions[&0].leader_epoch;
     assert!(epoch.0 <= 1, "{epoch:?}");
+}
+
+#[test]
+fn a_coordinator_that_was_replaced_tells_nothing_of_how_it_was() {
+    const GROUP: (&str, &str, i32) = ("g", "", -1);
+    let mut run = calm();
+    for topic in ["__consumer_offsets", "__transaction_state"] {
+        assert!(run.model().create(topic, 1, 3, 2));
+    }
+    run.until_whole_for(Duration::from_millis(600));
+    let begin = async |mut peer: Peer, offset| {
+        peer.commit(GROUP, (WIDE, 0), offset, 8).await.unwrap();
+        let request = InitProducerIdRequest {
+            transactional_id: Some("t".to_owned()),
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        let told: InitProducerIdResponse = peer.ask(&request, 4).await.unwrap();
+        assert_eq!(told.error_code, 0);
+        Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch }
+    };
+    let old = run.peer_of(1);
+    run.visit(async move |_| begin(old, 5).await);
+    // Clients still reach it.
+    for other in [run.members[1].machine, run.members[2].machine, run.controller_machine] {
+        run.world.cut_link(run.members[0].machine, other, true);
+    }
+    run.world.run_for(Duration::from_secs(2));
+    let new = run.model().leader_of("__transaction_state", 0).unwrap();
+    let (new, mut old) = (run.peer_of(new.0), run.peer_of(1));
+    let told = run.visit(async move |_| {
+        let producer = begin(new, 9).await;
+        let batch = batch_of(&[0; 8], Some((producer, 0, true)));
+        let sent = old.produce(11, Some("t"), -1, (WIDE, 0), &batch).await;
+        [sent, old.committed("g", WIDE, 0).await]
+    });
+    // Neither that the producer is fenced, nor that the group is at 5.
+    assert!(told.iter().flatten().all(|(error, _)| error.is_retriable()), "{told:?}");
+}
+
+#[test]
+fn a_coordinator_answers_without_controllers_while_its_followers_are_there() {
+    let mut run = calm();
+    assert!(run.model().create("__consumer_offsets", 1, 3, 2));
+    run.until_whole_for(Duration::from_millis(600));
+    run.world.pause(run.controller_machine, Duration::from_secs(3));
+    run.world.run_for(Duration::from_secs(1));
+    let mut peer = run.peer_of(1);
+    run.visit(async move |mut leaders| {
+        peer.commit(("g", "", -1), (WIDE, 0), 5, 8).await.unwrap();
+        assert_eq!(peer.committed("g", WIDE, 0).await, Some((ErrorCode::None, 5)));
+        assert_eq!(leaders.end_of("__consumer_offsets", 0).await, 2, "only who read has added one");
+    });
+    run.world.run_for(Duration::from_secs(3));
+    run.until_whole_for(Duration::from_millis(600));
+    while run.model().leader_of("__consumer_offsets", 0) == Some(BrokerId(1)) {
+        run.elect_others();
+    }
+    run.until_whole_for(Duration::from_millis(100));
+    let next = run.model().leader_of("__consumer_offsets", 0).unwrap();
+    let mut peer = run.peer_of(next.0);
+    run.visit(async move |mut leaders| {
+        assert_eq!(peer.committed("g", WIDE, 0).await, Some((ErrorCode::None, 5)));
+        assert_eq!(leaders.end_of("__consumer_offsets", 0).await, 2, "who is heard adds none");
+    });
 }
