@@ -192,6 +192,17 @@ impl Producers {
         Ok(Admission::New)
     }
 
+    /// Whether its producer has numbered something before this batch that is not known here.
+    #[must_use]
+    pub fn lacks_forerunner(&self, batch: RecordBatch<'_>) -> bool {
+        let Some(Producer { id, epoch }) = batch.producer() else { return false };
+        let sequence = batch.base_sequence();
+        let Some(entry) = self.entries.get(&id) else { return sequence > 0 };
+        let is_again = |known: &KnownBatch| epoch == entry.epoch && known.base_sequence == sequence;
+        let is_due = entry.continues(epoch, sequence) || entry.batches().iter().any(is_again);
+        sequence >= 0 && epoch >= entry.epoch && !is_due
+    }
+
     /// Whether this producer may write to its transaction here: it has one open, or `proof` shows
     /// that its coordinator has taken this partition in.
     ///

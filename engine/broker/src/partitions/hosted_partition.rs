@@ -8,11 +8,12 @@ use crate::observe::logging::{error, warning};
 use crate::observe::stages::{Stage, StageTimes};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::proposed::Proposed;
+use crate::partitions::refusals::Refusals;
 use crate::shard::requests::Token;
 use metadata::in_force::Flushing;
 use model::{
-    BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, RecordBatch, Retention,
-    TopicPartition,
+    BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,
+    Retention, TopicPartition,
 };
 use partition::{
     Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Proof,
@@ -114,6 +115,7 @@ pub(crate) struct HostedPartition {
     pub(crate) leader: RefCell<Leader>,
     pub(crate) log: Rc<Log>,
     pub(crate) producers: ProducerState,
+    pub(crate) refusals: Refusals,
     pub(super) role: Cell<Role>,
     /// Of a partition that is led here and that others have, too.
     pub(super) in_sync: RefCell<Option<InSyncReplicas>>,
@@ -158,6 +160,7 @@ impl HostedPartition {
             leader: RefCell::new(leader),
             log,
             producers,
+            refusals: Refusals::default(),
             role: Cell::new(role),
             in_sync: RefCell::default(),
             replica_waiters: RefCell::default(),
@@ -199,7 +202,7 @@ impl HostedPartition {
         let append_time = if batch.is_log_append_time() { batch.max_timestamp() } else { -1 };
         let Demand { level, answer } = demand;
         let admission = match batch.producer() {
-            Some(_) => self.producers.borrow().admit(batch, proof),
+            Some(producer) => self.admit(producer.id, batch, proof),
             None => Ok(Admission::New),
         };
         let (base, append_time, records) = match admission {
@@ -209,11 +212,12 @@ impl HostedPartition {
             }
             Ok(Admission::New) => match self.enter(host, batch, level, self.epoch()) {
                 Ok(base) => (base, append_time, i64::from(batch.last_offset_delta()) + 1),
-                Err(ErrorCode::KafkaStorageError) => {
-                    let why = "the partition's disk failed; see the broker's log";
-                    return Some(ProduceResult::refused(ErrorCode::KafkaStorageError, Some(why)));
+                Err(error) => {
+                    self.refusals.note(None, error);
+                    let why = (error == ErrorCode::KafkaStorageError)
+                        .then_some("the partition's disk failed; see the broker's log");
+                    return Some(ProduceResult::refused(error, why));
                 }
-                Err(error) => return Some(ProduceResult::refused(error, None)),
             },
             Err(error) => return Some(ProduceResult::refused(error, None)),
         };
@@ -243,6 +247,20 @@ impl HostedPartition {
         let at = waiters.partition_point(|other| other.end <= waiter.end);
         waiters.insert(at, waiter);
         None
+    }
+
+    /// As `Producers::admit`; but a batch whose forerunner may have been refused is refused alike.
+    fn admit(
+        &self,
+        of: ProducerId,
+        batch: RecordBatch<'_>,
+        proof: Option<Proof>,
+    ) -> Result<Admission, ErrorCode> {
+        let producers = self.producers.borrow();
+        match self.refusals.recent(of) {
+            Some(error) if producers.lacks_forerunner(batch) => Err(error),
+            _ => producers.admit(batch, proof),
+        }
     }
 
     fn epoch(&self) -> LeaderEpoch {
@@ -682,6 +700,7 @@ impl HostedPartition {
 
     /// Tells everyone who waits for an append that there is nothing to wait for.
     pub(super) fn send_away(&self, host: &impl Host, error: ErrorCode, why: Option<&'static str>) {
+        self.refusals.note(None, error);
         for waiters in [&self.written_waiters, &self.committed_waiters] {
             for waiter in waiters.borrow_mut().drain(..) {
                 let result = ProduceResult::refused(error, why);

@@ -8,4 +8,5 @@ pub(crate) mod hosted_partition;
 pub(crate) mod log_walk;
 pub(crate) mod producer_state;
 pub(crate) mod proposed;
+mod refusals;
 pub(crate) mod replicated;

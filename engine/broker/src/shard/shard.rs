@@ -503,6 +503,10 @@ impl Shard {
         match change {
             Change::None => {}
             Change::Began => {
+                if image.has_peers() {
+                    // Clients may have heard of it from others, and sooner.
+                    hosted.refusals.note(None, ErrorCode::NotLeaderOrFollower);
+                }
                 self.begin_state(hosted, topic);
                 // It is read at once: the leader before may have left something half done.
                 let state = self.followers.borrow().get(&hosted.id).cloned();

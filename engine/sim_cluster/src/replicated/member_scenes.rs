@@ -1,6 +1,6 @@
 //! What other brokers and operators need of a member when things are not well, played step by step on whole brokers.
 
-use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as};
+use super::scenes::{WIDE, calm, calmed, commit_by_hand, fetch_as, producer_of};
 use super::*;
 use crate::peer::{Peer, batch_of, one_record};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
@@ -467,4 +467,87 @@ fn a_coordinator_answers_without_controllers_while_its_followers_are_there() {
         assert_eq!(peer.committed("g", WIDE, 0).await, Some((ErrorCode::None, 5)));
         assert_eq!(leaders.end_of("__consumer_offsets", 0).await, 2, "who is heard adds none");
     });
+}
+
+/// What a broker says to the batch of this number of an idempotent producer, for the first partition.
+fn send_numbered(run: &mut Run, broker: i32, id: i64, sequence: i32) -> ErrorCode {
+    let mut peer = run.peer_of(broker);
+    let producer = Producer { id: ProducerId(id), epoch: 0 };
+    let batch = batch_of(&[0; 8], Some((producer, sequence, false)));
+    run.visit(async move |_| peer.produce(9, None, -1, (WIDE, 0), &batch).await.unwrap().0)
+}
+
+/// The first producer's second batch and the second one's first were refused by a broker that would take them now.
+fn check_nothing_overtakes(run: &mut Run, broker: i32, refused: ErrorCode) {
+    assert_eq!(send_numbered(run, broker, 1, 2), refused, "no gap is told");
+    assert_eq!(send_numbered(run, broker, 2, 1), refused, "who is not known does not begin midway");
+    for (id, sequence) in [(1, 0), (1, 1), (1, 2), (2, 0), (2, 1)] {
+        assert_eq!(send_numbered(run, broker, id, sequence), ErrorCode::None);
+    }
+    run.world.run_for(Duration::from_secs(1));
+    assert_eq!(send_numbered(run, broker, 1, 9), ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(send_numbered(run, broker, 3, 9), ErrorCode::None, "it may have been forgotten");
+}
+
+#[test]
+fn what_was_sent_behind_a_batch_that_came_before_its_leader_is_refused_alike() {
+    let mut run = calm();
+    assert_eq!(send_numbered(&mut run, 1, 1, 0), ErrorCode::None);
+    assert_eq!(send_numbered(&mut run, 2, 1, 1), ErrorCode::NotLeaderOrFollower);
+    run.world.run_for(Duration::from_secs(1));
+    run.elect_others();
+    run.until_whole_for(Duration::from_millis(100));
+    check_nothing_overtakes(&mut run, 2, ErrorCode::NotLeaderOrFollower);
+}
+
+#[test]
+fn what_was_sent_behind_a_batch_that_too_few_could_have_is_refused_alike() {
+    let mut run = calm();
+    assert_eq!(send_numbered(&mut run, 1, 1, 0), ErrorCode::None);
+    (1..3).for_each(|number| run.world.pause(run.members[number].machine, Duration::from_secs(2)));
+    run.world.run_for(Duration::from_millis(1_900));
+    assert_eq!(send_numbered(&mut run, 1, 1, 1), ErrorCode::NotEnoughReplicas);
+    run.until_whole_for(Duration::from_millis(50));
+    check_nothing_overtakes(&mut run, 1, ErrorCode::NotEnoughReplicas);
+}
+
+#[test]
+fn what_was_sent_behind_a_batch_that_a_full_disk_has_dropped_is_refused_alike() {
+    let mut run = calm();
+    assert!(run.model().create_on(&[1], "alone", 1, 1, 1));
+    run.world.run_for(Duration::from_secs(2));
+    let mut send = |sequence, capacity| {
+        run.members[0].disk.set_capacity(capacity);
+        run.world.run_for(Duration::from_millis(200));
+        let (mut peer, producer) = (run.peer_of(1), Producer { id: ProducerId(1), epoch: 0 });
+        let batch = batch_of(&[0; 600_000], Some((producer, sequence, false)));
+        run.visit(async move |_| peer.produce(9, None, -1, ("alone", 0), &batch).await.unwrap().0)
+    };
+    let told = [send(0, Some(0)), send(1, None), send(0, None), send(1, None)];
+    let full = ErrorCode::KafkaStorageError;
+    assert_eq!(told, [full, full, ErrorCode::None, ErrorCode::None]);
+}
+
+#[test]
+fn what_was_sent_behind_a_batch_whose_coordinator_was_away_is_refused_alike() {
+    let mut run = calm();
+    assert!(run.model().create_on(&[3], "__transaction_state", 1, 1, 1));
+    run.world.run_for(Duration::from_secs(2));
+    let producer = run.visit(async |mut leaders| producer_of(&mut leaders, "t").await);
+    let send = |run: &mut Run, sequence| {
+        let (mut peer, batch) =
+            (run.peer_of(1), batch_of(&[0; 8], Some((producer, sequence, true))));
+        run.visit(async move |_| {
+            peer.produce(12, Some("t"), -1, (WIDE, 0), &batch).await.unwrap().0
+        })
+    };
+    run.world.kill(run.members[2].machine);
+    run.world.run_for(Duration::from_secs(1));
+    let refused = send(&mut run, 0);
+    assert!(refused.is_retriable(), "{refused:?}");
+    run.start(3);
+    run.until_whole_for(Duration::from_millis(100));
+    assert_eq!(send(&mut run, 1), refused);
+    assert_eq!(send_numbered(&mut run, 1, 77_000, 9), ErrorCode::None, "others are not concerned");
+    assert_eq!([send(&mut run, 0), send(&mut run, 1)], [ErrorCode::None; 2]);
 }

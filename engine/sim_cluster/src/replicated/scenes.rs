@@ -160,7 +160,7 @@ fn who_leads_with_rot_shows_no_aborted_record_and_knows_all_once_it_is_mended() 
     assert_eq!(got.records, before[&name_of(TOPIC, 0)]);
 }
 
-async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
+pub(super) async fn producer_of(leaders: &mut Leaders, id: &str) -> Producer {
     loop {
         if let Some(producer) = leaders.init(id).await {
             return producer;

@@ -323,6 +323,21 @@ impl Appending<'_> {
         }
     }
 
+    /// A refusal that concerns the batch's producer alone.
+    fn noted(
+        &self,
+        id: TopicPartition,
+        asked: ProducePartition<'_>,
+        refused: ProduceResult,
+    ) -> ProduceResult {
+        let first = RecordBatch::split_first(asked.records.unwrap_or_default()).ok();
+        let producer = first.and_then(|(batch, _)| batch.producer());
+        if let Some((hosted, producer)) = self.shard.hosted(id).zip(producer) {
+            hosted.refusals.note(Some(producer.id), refused.error);
+        }
+        refused
+    }
+
     async fn append(
         &self,
         index: u32,
@@ -337,7 +352,7 @@ impl Appending<'_> {
             Err(ErrorCode::InvalidTxnState) if self.request.version >= ABORTABLE_SINCE_VERSION => {
                 return Some(ProduceResult::refused(ErrorCode::TransactionAbortable, None));
             }
-            Err(error) => return Some(ProduceResult::refused(error, None)),
+            Err(error) => return Some(self.noted(id, asked, ProduceResult::refused(error, None))),
         };
         if self.shard.hosted(id).is_none() {
             return Some(ProduceResult::refused(self.shard.why_absent(id), None));
@@ -345,7 +360,7 @@ impl Appending<'_> {
         let (acks, version) = (Acks::from_code(self.produce.acks), self.request.version);
         let batch = match checked(topic, asked, acks, version, rewriter, rest).await {
             Ok(batch) => batch,
-            Err(refused) => return Some(refused),
+            Err(refused) => return Some(self.noted(id, asked, refused)),
         };
         // It may have gone meanwhile.
         let Some(hosted) = self.shard.hosted(id) else {
@@ -362,7 +377,10 @@ impl Appending<'_> {
             Ok(demand) => HostedPartition::append(
                 &hosted, self.shard, batch, demand, proof, self.token, index,
             ),
-            Err(error) => Some(ProduceResult::refused(error, None)),
+            Err(error) => {
+                hosted.refusals.note(None, error);
+                Some(ProduceResult::refused(error, None))
+            }
         }
     }
 }

@@ -1,0 +1,51 @@
+//! What a partition has refused for now, so that batches sent behind it are refused alike.
+//!
+//! A producer has up to five batches under way. If the first is refused, and the cause is over when the next comes, that one leaves a
+//! gap. Told so, librdkafka takes another epoch and sends all again as new, also what an earlier leader has stored (its issue 4953).
+//! And of a producer that is not known here it would be taken, ahead of the first.
+
+use model::{ErrorCode, ProducerId};
+use runtime::clock::{self, Nanos};
+use std::cell::RefCell;
+use std::time::Duration;
+
+/// What was sent before its client heard of a refusal has come by then. So long a true gap is not told, either.
+const UNDER_WAY: Duration = Duration::from_secs(1);
+/// The oldest refusal makes room.
+const KEPT_MAX: usize = 64;
+
+struct Refusal {
+    /// `None`: it was the partition's, and met any producer.
+    of: Option<ProducerId>,
+    error: ErrorCode,
+    until: Nanos,
+}
+
+/// See the file's first line. The oldest first.
+#[derive(Default)]
+pub(crate) struct Refusals(RefCell<Vec<Refusal>>);
+
+impl Refusals {
+    /// A batch of this producer, or of any, was refused just now or may have been.
+    pub(crate) fn note(&self, of: Option<ProducerId>, error: ErrorCode) {
+        if !error.is_retriable() {
+            return;
+        }
+        let mut all = self.0.borrow_mut();
+        all.retain(|one| one.of != of);
+        if all.len() == KEPT_MAX {
+            all.remove(0);
+        }
+        all.push(Refusal { of, error, until: clock::now() + UNDER_WAY });
+    }
+
+    /// Why a batch of this producer was refused, if what was sent behind it may still come.
+    pub(super) fn recent(&self, producer: ProducerId) -> Option<ErrorCode> {
+        let mut all = self.0.borrow_mut();
+        if !all.is_empty() {
+            let now = clock::now();
+            all.retain(|one| now < one.until);
+        }
+        all.iter().rfind(|one| one.of.is_none_or(|of| of == producer)).map(|one| one.error)
+    }
+}
