@@ -1,11 +1,11 @@
 //! Tells the controllers in which data directory each replica is (KIP-858): what a disk that fails takes along, others lead
-//! then. So they do with a replica that fails alone, or leads on a slow disk: it is told as lost.
+//! then. So they do with a replica that fails alone, cannot be mended, or leads on a slow disk: it is told as lost.
 
 use crate::cluster::controllers;
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
 use metadata::image::{MetadataImage, NOBODY};
-use model::{ErrorCode, TopicId, TopicPartition};
+use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use runtime::{clock, timer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,8 +26,16 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const KNOWN_SINCE: i16 = 17;
 
 /// Whether the controllers know of directories at all.
-pub(super) fn are_known(image: &MetadataImage) -> bool {
+pub(crate) fn are_known(image: &MetadataImage) -> bool {
     image.features.0.get("metadata.version").is_some_and(|level| *level >= KNOWN_SINCE)
+}
+
+/// Whether a partition can do without its replica on `me`: enough others are in sync, and two at least, for one may have rot, too.
+pub(crate) fn is_spare(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
+    let Some(topic) = image.by_id.get(&id.topic_id) else { return false };
+    let in_sync = topic.placed(id.partition.0).map_or(&[][..], |placed| &placed.in_sync);
+    let others = in_sync.iter().filter(|other| **other != me).count();
+    others >= topic.in_sync_min.max(2)
 }
 
 /// Tells it whenever the metadata has it differently, for ever.
@@ -74,6 +82,11 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
             let is_alone = !hosted.log.home().health().is_offline() || told != Some(directory);
             let is_spared = placed.in_sync.contains(&me) && placed.in_sync.len() > 1;
             return (is_alone && is_spared && told != Some(LOST)).then_some((hosted.id, LOST));
+        }
+        if hosted.is_given_up.get() {
+            let has_heir = placed.leader == me && placed.in_sync.len() > 1;
+            let may_go = has_heir || is_spare(image, hosted.id, me);
+            return (may_go && told != Some(LOST)).then_some((hosted.id, LOST));
         }
         if hosted.gives_way() {
             // Only while it leads: then it is told as back, and is in sync again once it has caught up.

@@ -6,7 +6,7 @@
 pub(crate) mod beside;
 pub(crate) mod brought;
 mod controllers;
-mod directories;
+pub(crate) mod directories;
 pub(crate) mod forward;
 pub(crate) mod forward_configs;
 mod in_sync;

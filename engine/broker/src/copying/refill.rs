@@ -3,11 +3,14 @@
 //! The partition is served meanwhile, but for those batches. Not so if it is `in_doubt`: what it knows of producers follows
 //! from them. It neither leads nor follows then; where nobody helps in time it is copied anew, or leads with what it has,
 //! and reads what was aborted once it is mended.
+//!
+//! Where nothing fits (compaction has left other batches, or a file has lost its end) the replica is given up: it is told as lost and
+//! stops fetching. If enough others are in sync it is copied anew a while later; else it is back as soon as another one leads.
 
-use crate::cluster::peers;
+use crate::cluster::{directories, peers};
 use crate::copying::renewal;
 use crate::observe::logging::{error, warning};
-use crate::partitions::hosted_partition::HostedPartition;
+use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::shard::shard::Shard;
 use model::{BrokerId, ErrorCode, Offset, RecordBatch, TopicPartition};
 use runtime::clock::{self, Nanos};
@@ -17,6 +20,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::Refilled;
+use wire::metadata_records::LOST;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// So long a partition that is in doubt waits for the others. From then on they are asked once in that time.
@@ -33,13 +37,21 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
         let mut ids: BTreeSet<_> = shard.homes().iter().flat_map(|home| home.rotten()).collect();
         // One that was cut while it was mended is in doubt still.
         ids.extend(known.keys());
-        let is_hurt = |hosted: Rc<HostedPartition>| hosted.log.is_rotten() || hosted.is_in_doubt();
+        let is_hurt = |hosted: Rc<HostedPartition>| {
+            hosted.log.is_rotten() || hosted.is_in_doubt() || hosted.is_given_up.get()
+        };
         ids.retain(|id| shard.replica(*id).is_some_and(is_hurt) && !shard.stopping.get());
         known.retain(|id, _| ids.contains(id));
         for id in ids {
             let now = clock::now();
             let (since, due) = known.entry(id).or_insert((now, now));
-            let Some(hosted) = shard.replica(id).filter(|_| *due <= now) else { continue };
+            let Some(hosted) = shard.replica(id) else { continue };
+            if hosted.is_given_up.get() && !may_go(&shard, &hosted) {
+                give_up(&shard, &hosted, false);
+            }
+            if now < *due {
+                continue;
+            }
             let is_late = now >= *since + PATIENCE;
             if is_late {
                 *due = now + PATIENCE;
@@ -63,15 +75,33 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
     if hosted.is_closing() || shard.stopping.get() {
         return;
     }
+    if hosted.is_given_up.get() {
+        // It has not fetched since the last look, so no leader is about to take it for in sync.
+        let lost = placed().filter(|placed| placed.directory_on(me) == Some(LOST));
+        if let (Err(why), Some(placed)) = (&mended, lost)
+            && is_had_by(shard, hosted, placed.leader).await
+            && directories::is_spare(&shard.image(), id, me)
+        {
+            renewal::renew_if_spared(shard, id, &format!("cannot be mended ({why})")).await;
+        }
+        return give_up(shard, hosted, false);
+    }
     match mended {
         // Nothing is cut: its producers are read again.
         Ok(()) if hosted.is_in_doubt() => drop(shard.cut(hosted, hosted.log.log_end()).await),
         Ok(()) => hosted.make_sure().await,
         Err(_) if !is_late && !others.is_empty() => {}
-        Err(why) if !hosted.is_in_doubt() => error!(
-            "partition {id} stays damaged: {why}; if other replicas are in sync, stop this broker and remove the \
-             partition's directory: it is copied anew then"
-        ),
+        Err(why) if !hosted.is_in_doubt() => {
+            error!(
+                "partition {id} is damaged: {why}; it is copied anew once two other replicas are in sync and have that \
+                 place; if one is to do, stop this broker and remove the partition's directory"
+            );
+            for other in placed().map_or(Vec::new(), |placed| placed.in_sync.to_vec()) {
+                if may_go(shard, hosted) && is_had_by(shard, hosted, other).await {
+                    return give_up(shard, hosted, true);
+                }
+            }
+        }
         Err(_) if placed().is_some_and(|placed| placed.leader == me) => {
             hosted.producers.in_doubt.set(false);
             shard.obey(shard.image());
@@ -86,6 +116,31 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
             }
         }
     }
+}
+
+/// Whether another broker gives the place that is damaged here.
+async fn is_had_by(shard: &Shard, hosted: &HostedPartition, other: BrokerId) -> bool {
+    let from = hosted.log.rotten_from().await.ok().flatten();
+    let Some(from) = from.filter(|_| other != shard.node.id()) else { return false };
+    let given = peers::fetch(shard, other, hosted.id, from).await;
+    given.is_ok_and(|batches| !batches.is_empty()) && !hosted.is_closing()
+}
+
+/// Whether controllers would hear that it is lost, and readers gain by that or nobody needs it.
+fn may_go(shard: &Shard, hosted: &HostedPartition) -> bool {
+    let image = shard.image();
+    let is_spare = directories::is_spare(&image, hosted.id, shard.node.id());
+    directories::are_known(&image)
+        && !shard.node.is_cut_off()
+        && (is_spare || hosted.role() == Role::Leads)
+}
+
+/// Has the controllers told, or told that it is back. Their metadata then has the copier leave it out, or take it again.
+fn give_up(shard: &Rc<Shard>, hosted: &HostedPartition, is_given_up: bool) {
+    hosted.is_given_up.set(is_given_up);
+    shard.membership.has_failed.set(true);
+    // It may have been elected meanwhile.
+    shard.obey(shard.image());
 }
 
 async fn mend(shard: &Shard, hosted: &HostedPartition, others: &[BrokerId]) -> Result<(), String> {

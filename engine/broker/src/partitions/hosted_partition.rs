@@ -119,6 +119,8 @@ pub(crate) struct HostedPartition {
     pub(super) role: Cell<Role>,
     /// Of a partition that is led here and that others have, too.
     pub(super) in_sync: RefCell<Option<InSyncReplicas>>,
+    /// Its damage cannot be mended: it is told as lost and does not follow, to be copied anew (`copying::refill`).
+    pub(crate) is_given_up: Cell<bool>,
     /// Fetches of followers that found nothing more.
     replica_waiters: RefCell<Vec<Token>>,
     idle_followers: RefCell<Vec<IdleFollower>>,
@@ -163,6 +165,7 @@ impl HostedPartition {
             refusals: Refusals::default(),
             role: Cell::new(role),
             in_sync: RefCell::default(),
+            is_given_up: Cell::new(false),
             replica_waiters: RefCell::default(),
             idle_followers: RefCell::default(),
             written_waiters: RefCell::default(),

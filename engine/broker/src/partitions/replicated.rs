@@ -46,7 +46,8 @@ impl HostedPartition {
 
     /// Whether it waits for `copying::refill`, and neither leads nor follows until then.
     pub(crate) fn is_in_doubt(&self) -> bool {
-        self.role.get() == Role::Follows && self.producers.in_doubt.get()
+        self.role.get() == Role::Follows
+            && (self.producers.in_doubt.get() || self.is_given_up.get())
     }
 
     /// Whether it is led here, and other brokers have it, too.

@@ -31,7 +31,7 @@ pub(crate) struct Membership {
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// Replicas that were given up, and are yet to be begun anew.
     pub(crate) given_up: RefCell<BTreeSet<TopicPartition>>,
-    /// A replica has gone offline, or gives way, since that was looked for.
+    /// A replica has gone offline, gives way, is given up or back, since that was looked for.
     pub(crate) has_failed: Cell<bool>,
     /// Share groups whose members wait until others know where the group begins.
     pub(crate) beginning: Rc<Turns<String>>,

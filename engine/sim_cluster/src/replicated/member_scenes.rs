@@ -469,6 +469,83 @@ fn a_coordinator_answers_without_controllers_while_its_followers_are_there() {
     });
 }
 
+/// Of the first partition.
+fn first_file() -> std::path::PathBuf {
+    format!("/data/partitions/{}-0/{:020}.log", TopicId::from_random([1; 16]), 0).into()
+}
+
+/// The first broker leads a partition of which a closed file has lost its end; what was there before.
+fn with_a_short_file() -> (Run, Records) {
+    let mut run = calm();
+    run.model().set(WIDE, "segment.bytes", "1024");
+    run.world.run_for(Duration::from_millis(50));
+    run.visit(async |mut leaders| {
+        for value in 0..60 {
+            leaders.produce(WIDE, 0, -1, &one_record(value)).await.unwrap();
+        }
+    });
+    // With a producer there is a snapshot of producers, and a start reads no closed file.
+    assert_eq!(send_numbered(&mut run, 1, 5, 0), ErrorCode::None);
+    let before = run.read_all();
+    // The journal has forgotten those bytes after that.
+    run.restart_with(1, |_| ());
+    run.restart_with(1, |disk| disk.cut(&first_file(), 3 * one_record(0).len() as u64));
+    while run.model().leader_of(WIDE, 0) != Some(BrokerId(1)) {
+        run.elect_others();
+    }
+    run.until_whole_for(Duration::from_millis(100));
+    (run, before)
+}
+
+/// What the first broker says to who reads the first partition from there.
+fn read_from_first(run: &mut Run, from: i64) -> ErrorCode {
+    let mut peer = run.peer_of(1);
+    run.visit(async move |_| peer.fetch(WIDE, &[(0, from)], false, 1 << 20).await.unwrap()[0].error)
+}
+
+#[test]
+fn a_replica_that_cannot_be_mended_is_copied_anew() {
+    let (mut run, before) = with_a_short_file();
+    assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
+    run.wait("another leader", |run| run.model().leader_of(WIDE, 0) != Some(BrokerId(1)));
+    run.until_whole_for(Duration::from_millis(600));
+    while run.model().leader_of(WIDE, 0) != Some(BrokerId(1)) {
+        run.elect_others();
+    }
+    run.until_whole_for(Duration::from_millis(100));
+    assert_eq!(read_from_first(&mut run, 4), ErrorCode::None);
+    assert_eq!(run.read_all(), before);
+}
+
+#[test]
+fn a_replica_that_cannot_be_mended_and_is_needed_only_gives_up_the_lead() {
+    let (mut run, _) = with_a_short_file();
+    run.world.kill(run.members[2].machine);
+    assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
+    run.wait("another leader", |run| run.model().leader_of(WIDE, 0) == Some(BrokerId(2)));
+    run.world.run_for(Duration::from_secs(2));
+    // Two must be in sync for that.
+    assert_eq!(send_numbered(&mut run, 2, 1, 0), ErrorCode::None);
+    run.world.run_for(Duration::from_secs(25));
+    assert_eq!(
+        read_from_first(&mut run, 4),
+        ErrorCode::KafkaStorageError,
+        "it has kept what it has"
+    );
+}
+
+#[test]
+fn a_replica_that_cannot_be_mended_is_kept_where_nobody_has_more() {
+    let (mut run, _) = with_a_short_file();
+    for broker in [2, 3] {
+        run.restart_with(broker, |_| ());
+        run.restart_with(broker, |disk| disk.cut(&first_file(), one_record(0).len() as u64));
+    }
+    assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
+    run.world.run_for(Duration::from_secs(45));
+    assert!(run.members[0].disk.byte_at(&first_file(), 2 * one_record(0).len() as u64).is_some());
+}
+
 /// What a broker says to the batch of this number of an idempotent producer, for the first partition.
 fn send_numbered(run: &mut Run, broker: i32, id: i64, sequence: i32) -> ErrorCode {
     let mut peer = run.peer_of(broker);

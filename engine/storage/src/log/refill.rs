@@ -18,7 +18,7 @@ pub enum Refilled {
     Bytes(usize),
     /// The damage goes on behind them: those from this offset on are needed, too.
     Lacks(Offset),
-    /// They are not the ones that were here: the logs part there, or were compacted differently.
+    /// They are not the ones that were here: the logs part there, were compacted differently, or there is no room for them.
     Unfit,
     /// The block is being written just now.
     Later,
@@ -119,8 +119,7 @@ impl Log {
         let lacks_end = state.segments.get(segment + 1).is_some_and(|next| rot.offset != next.base);
         let known = &mut state.segments[segment];
         if lacks_end && rot.position == known.end {
-            let what = "the next segment does not begin where this one ends";
-            return Err(StorageError::Corrupt { path, position: plan.to, what });
+            return Ok(Some(rot));
         }
         if known.damaged_at.take().is_some() {
             // Its index ended at the damage: it is made anew.
@@ -134,11 +133,15 @@ impl Log {
     async fn fit(&self, rot: Rot, batches: &[u8]) -> Result<Refilled, StorageError> {
         let (room, ends_at, has_gaps) = {
             let state = self.state.borrow();
-            assert!(rot.position < state.written_end(rot.segment), "what has rotted was written");
+            assert!(rot.position <= state.written_end(rot.segment), "what has rotted was written");
             let next = state.segments.get(rot.segment + 1).map_or(state.log_end, |next| next.base);
             let room = (state.written_end(rot.segment) - rot.position) as usize;
             (room, next.min(state.written.offset), state.segments[rot.segment].compacted.is_some())
         };
+        if room == 0 {
+            // The file has lost its end.
+            return Ok(Refilled::Unfit);
+        }
         let here = self.read_window(rot.segment, rot.position, room.min(batches.len() + 8)).await?;
         let (mut len, mut due) = (0, rot.offset);
         while let Ok((batch, rest)) = RecordBatch::split_first(&batches[len..]) {
