@@ -212,11 +212,49 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
         assert_eq!(verified[wrong], 0, "{wrong}: {text}");
     }
     assert_eq!(verified["complete"], true, "{text}");
+    assert_eq!(verified["read_again"], true, "{text}");
     assert_eq!(json["faults"].as_array().unwrap().len(), 4, "{text}");
     // Who is cut off acknowledges nothing that the others have not.
     assert!(json["faults"][0]["outage_s"].is_array(), "{text}");
     assert!(json["faults"].as_array().unwrap().iter().all(|one| one["error"].is_null()), "{text}");
     assert_eq!(json["throughput"]["acknowledged_records"], 9000, "{text}");
+}
+
+#[test]
+fn what_is_lost_after_it_was_consumed_is_counted() {
+    let _machine = MACHINE.read();
+    let (dir, other, broker) = (temporary(), temporary(), OwnBroker::start());
+    let (address, due, done) =
+        (broker.address.clone(), dir.path().join("due"), dir.path().join("done"));
+    let to = format!("--bootstrap-server {address} --topic t --partitions 1 --keep-topic --quiet");
+    let line = format!("{to} --rate 200 --duration 6s --warmup 500ms");
+    let waits =
+        format!("touch {}; until [ -e {} ]; do sleep 0.05; done", due.display(), done.display());
+    let fault = format!("--fault=exec@1s={waits}");
+    let output = std::thread::scope(|scope| {
+        let run = scope.spawn(|| loadgen(&[&words(&line)[..], &[&fault]].concat(), &dir));
+        while !due.exists() && !run.is_finished() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        // Another broker, which has nothing but the topic's name.
+        drop(broker);
+        let _empty = OwnBroker::start_at(&address);
+        loadgen(
+            &words(&format!("{to} --rate 100 --num-records 1 --consumers 0 --warmup 0s")),
+            &other,
+        );
+        std::fs::write(&done, "").unwrap();
+        run.join().unwrap()
+    });
+    let (text, json) = (String::from_utf8_lossy(&output.stdout), result(&dir));
+    assert_eq!(output.status.code(), Some(3), "{text}");
+    let verified = &json["verification"];
+    let first = &verified["anomalies"][0];
+    assert_eq!((&first["kind"], &first["sequence"]), (&"lost".into(), &0.into()), "{text}");
+    assert_eq!(
+        verified["lost"], first["records"],
+        "all before the fault, and nothing else: {text}"
+    );
 }
 
 #[test]

@@ -16,7 +16,8 @@ use crate::work::histogram::Latency;
 use crate::work::layout::Layout;
 use crate::work::producer::{OUTAGE_MIN_S, ProducerOutcome, SlotNumbers};
 use crate::work::progress::Window;
-use crate::work::verifier::{Seen, joined, length, shared};
+use crate::work::reread::Kept;
+use crate::work::verifier::{Seen, Span, joined, length, shared};
 use std::collections::BTreeMap;
 
 /// Share of the planned records that must be acknowledged within the window.
@@ -47,6 +48,15 @@ pub(crate) enum Cut {
     Refused(String),
 }
 
+/// What came of reading all partitions once more.
+pub(crate) enum ReadAgain {
+    NotAsked,
+    /// A topic is, or does not tell: what is missing there may have been replaced.
+    Compacted,
+    Failed(String),
+    Done(Kept),
+}
+
 /// Everything a run found.
 pub(crate) struct Found<'r> {
     pub(crate) args: &'r Args,
@@ -63,6 +73,7 @@ pub(crate) struct Found<'r> {
     pub(crate) produced: Vec<ProducerOutcome>,
     pub(crate) consumed: Vec<ConsumerOutcome>,
     pub(crate) drained: Option<f64>,
+    pub(crate) again: ReadAgain,
     pub(crate) sampler: &'r LagSampler,
     pub(crate) monitor: Monitor<'r>,
     pub(crate) layout: &'r Layout,
@@ -175,6 +186,53 @@ fn is_exact(args: &Args, producer: &ProducerOutcome) -> bool {
     args.is_idempotent() && !has_failed
 }
 
+/// Of what failed or was aborted nothing was promised.
+fn excused(numbers: &SlotNumbers) -> Vec<Span> {
+    joined(numbers.failed.iter().chain(&numbers.aborted).copied().collect())
+}
+
+/// Counts in what a producer's slot has lost; `group`: whose members never got it.
+fn count_lost(
+    found: &Found<'_>,
+    (group, slot, producer): (Option<usize>, usize, u32),
+    spans: &[Span],
+    verification: &mut Verification,
+) {
+    let (topic, partition) = found.layout.place(slot);
+    verification.lost += length(spans);
+    verification.anomalies.extend(spans.iter().map(|(first, behind)| Anomaly {
+        kind: "lost".to_owned(),
+        group,
+        topic: topic.to_owned(),
+        partition,
+        offset: None,
+        producer: Some(producer),
+        sequence: Some(*first),
+        records: behind - first,
+    }));
+}
+
+/// Counts in what was acknowledged and is not there in the end; returns it by slot and producer, for slots that lack something.
+fn count_gone(
+    found: &Found<'_>,
+    verification: &mut Verification,
+) -> BTreeMap<usize, BTreeMap<u32, Vec<Span>>> {
+    let mut all: BTreeMap<usize, BTreeMap<_, _>> = BTreeMap::new();
+    let ReadAgain::Done(kept) = &found.again else { return all };
+    verification.read_again = true;
+    for producer in &found.produced {
+        for (slot, numbers) in producer.sequences.iter().enumerate() {
+            let number = producer.number as u32;
+            let gone = kept.gone(slot, number, numbers.sent, &excused(numbers));
+            if !gone.is_empty() {
+                count_lost(found, (None, slot, number), &gone, verification);
+                all.entry(slot).or_default().insert(number, gone);
+            }
+        }
+    }
+    all
+}
+
 /// What each group should have seen against what it saw.
 fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
     let args = found.args;
@@ -197,6 +255,7 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
         anomalies: std::mem::take(&mut consumed.total.anomalies),
         ..Verification::default()
     };
+    let gone = count_gone(found, &mut verification);
     let empty = Seen::default();
     let (mut by_retry, mut late_by_retry) = (0, 0);
     let groups = if args.consumer_count() == 0 { 0 } else { args.groups as usize };
@@ -220,30 +279,23 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
                 if partial || !verification.complete {
                     continue;
                 }
-                // Of what failed or was aborted nothing was promised.
-                let excused = joined(failed.iter().chain(aborted).copied().collect());
-                let (unseen, missing) = (seen.lost(*sent, &[]), seen.lost(*sent, &excused));
-                let (topic, partition) = found.layout.place(slot);
-                verification.lost += length(&missing);
+                let (unseen, missing) =
+                    (seen.lost(*sent, &[]), seen.lost(*sent, &excused(numbers)));
                 verification.unsure_stored += length(&failed) - shared(&failed, &unseen);
                 if args.isolation_level == Isolation::ReadCommitted {
                     verification.aborted_read += length(aborted) - shared(aborted, &unseen);
                 }
-                for (first, behind) in missing {
-                    verification.anomalies.push(Anomaly {
-                        kind: "lost".to_owned(),
-                        group: Some(group),
-                        topic: topic.to_owned(),
-                        partition,
-                        offset: None,
-                        producer: Some(producer.number as u32),
-                        sequence: Some(first),
-                        records: behind - first,
-                    });
-                }
+                let Some(gone) = gone.get(&slot) else {
+                    count_lost(found, (Some(group), slot, key.2), &missing, &mut verification);
+                    continue;
+                };
+                // A log that was cut gives its offsets again, and a consumer is beyond them.
+                let gone = gone.get(&key.2).map_or(0, |gone| shared(&missing, gone));
+                verification.passed_over += length(&missing) - gone;
             }
         }
     }
+    verification.complete &= !matches!(found.again, ReadAgain::Failed(_));
     verification.repeated_by_retry = by_retry;
     verification.duplicated = consumed.total.duplicates.saturating_sub(by_retry);
     verification.reordered_by_retry = late_by_retry;
@@ -510,6 +562,31 @@ fn faults_not_made(found: &Found<'_>) -> Vec<String> {
     found.faults.iter().filter_map(why).chain(left).collect()
 }
 
+/// Where loss may have gone unseen.
+fn doubts_of_loss(found: &Found<'_>, invalid: &mut Vec<String>, notes: &mut Vec<String>) {
+    if found.cut.is_some() {
+        return;
+    }
+    if found.args.consumer_count() > 0 && found.drained.is_none() {
+        invalid.push(
+            "not everything was consumed before the drain time-out: loss is unknown".to_owned(),
+        );
+    }
+    match &found.again {
+        ReadAgain::Failed(why) => {
+            invalid.push(format!("the partitions could not be read again, so loss is unknown: {why}"));
+        }
+        ReadAgain::Compacted => notes.push(
+            "a topic is compacted, or does not tell its cleanup.policy: nothing is read again, and what was lost after it was consumed is not counted".to_owned(),
+        ),
+        ReadAgain::Done(kept) if !kept.trimmed.is_empty() => notes.push(format!(
+            "{} partitions had deleted their oldest records when they were read again: those are not counted as lost",
+            kept.trimmed.len()
+        )),
+        ReadAgain::Done(_) | ReadAgain::NotAsked => {}
+    }
+}
+
 /// Why the run does not count, and what to keep in mind.
 fn doubts(
     found: &Found<'_>,
@@ -566,11 +643,6 @@ fn doubts(
     if produced.ack.clamped() + consumed.e2e.clamped() > 0 {
         invalid.push("latencies above one hour were cut".to_owned());
     }
-    if args.consumer_count() > 0 && found.drained.is_none() && found.cut.is_none() {
-        invalid.push(
-            "not everything was consumed before the drain time-out: loss is unknown".to_owned(),
-        );
-    }
     if produced.sent == 0 && found.cut.is_none() {
         invalid.push("no record was sent in the measured time".to_owned());
     }
@@ -626,6 +698,7 @@ fn doubts(
         notes.push("acks=0: what was sent is not known to have arrived".to_owned());
     }
     invalid.extend(faults_not_made(found));
+    doubts_of_loss(found, &mut invalid, &mut notes);
     let missing = found.monitor.missing().chain(found.sampler.missing());
     notes.extend(missing.map(|why| format!("not complete: {why}")));
     (invalid, notes)

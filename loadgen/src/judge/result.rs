@@ -310,8 +310,15 @@ pub(crate) struct Batches {
 /// What became of each record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Verification {
-    /// Acknowledged and never seen, over all groups.
+    /// Acknowledged and not there when all was read again; in partitions that lacked nothing then, and where nothing was read
+    /// again, those that a group never got, over all groups.
     pub(crate) lost: u64,
+    /// All partitions were read once more in the end.
+    #[serde(default)]
+    pub(crate) read_again: bool,
+    /// There in the end, but never given to a group, which had read lost records at those offsets; over all groups.
+    #[serde(default)]
+    pub(crate) passed_over: u64,
     /// Seen twice by a member though sent once.
     pub(crate) duplicated: u64,
     pub(crate) out_of_order: u64,

@@ -282,6 +282,9 @@ pub(crate) struct Args {
     /// Check each record's checksum besides its number and order
     #[arg(long, value_enum, default_value = "full", help_heading = "Measurement")]
     pub(crate) verify: Verify,
+    /// Read all partitions once more in the end, to find what was lost after it was consumed; a run with --fault does that anyway
+    #[arg(long, help_heading = "Measurement")]
+    pub(crate) read_again: bool,
     /// Do not time records (to see what timing costs): no latencies, no lateness
     #[arg(long, help_heading = "Measurement")]
     pub(crate) without_timing: bool,
@@ -410,6 +413,11 @@ impl Args {
     pub(crate) fn consumer_count(&self) -> usize {
         let default = self.producer_count();
         self.consumers.map_or(default, |n| n as usize)
+    }
+
+    /// Whether all partitions are read once more in the end.
+    pub(crate) fn reads_again(&self) -> bool {
+        self.read_again || !self.fault.is_empty()
     }
 
     /// What connections to the cluster are opened with.

@@ -340,7 +340,7 @@ fn verification(result: &RunResult, body: &mut String) {
     let verified = &result.verification;
     *body += "<h2>What became of the records</h2>";
     let rows = [
-        ("lost (acknowledged, never seen)", verified.lost),
+        ("lost (acknowledged, and never seen or gone in the end)", verified.lost),
         ("duplicated", verified.duplicated),
         ("out of order", verified.out_of_order),
         ("damaged", verified.damaged),

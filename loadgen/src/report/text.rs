@@ -79,6 +79,15 @@ fn special(result: &RunResult) -> String {
 /// What came of transactions and of a backlog, in sentences.
 pub(crate) fn told_apart(result: &RunResult) -> Vec<String> {
     let mut lines = Vec::new();
+    if result.verification.read_again {
+        lines.push(match result.verification.passed_over {
+            0 => "all partitions were read again in the end".to_owned(),
+            passed_over => format!(
+                "all partitions were read again in the end; beside what is lost, groups never got {} records that took its offsets",
+                thousands(passed_over as f64)
+            ),
+        });
+    }
     if let Some(found) = &result.transactions {
         let end = |at: usize| found.end.show(found.end.percentiles()[at]);
         lines.push(format!(

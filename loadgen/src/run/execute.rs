@@ -1,7 +1,7 @@
 //! One run: topics, consumers, producers on schedule, faults, drain, result.
 
 use crate::ending::{Ending, Failure};
-use crate::judge::judging::{Cut, Found, judge};
+use crate::judge::judging::{Cut, Found, ReadAgain, judge};
 use crate::judge::result::{
     BacklogFound, ClusterFound, CopiesFound, Environment, FaultFound, RunResult,
 };
@@ -17,7 +17,7 @@ use crate::run::monitor::Monitor;
 use crate::run::pulse::Pulse;
 use crate::run::session::Session;
 use crate::run::target::Target;
-use crate::run::topics::{bootstrap, clean_up, settings_of, topics_of};
+use crate::run::topics::{Keeping, bootstrap, clean_up, settings_of, topics_of};
 use crate::run::{cluster, environment, registry};
 use crate::work::agent::Conductor;
 use crate::work::consumer::ConsumerOutcome;
@@ -95,6 +95,8 @@ pub(super) struct Ready {
     environment: Environment,
     cluster: ClusterFound,
     topic_settings: BTreeMap<String, String>,
+    /// Of each topic, if all is to be read again.
+    keeping: BTreeMap<String, Keeping>,
     /// Topics that this run made.
     pub(super) made: Vec<String>,
     pub(super) job: Job,
@@ -112,6 +114,13 @@ impl Ready {
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
         let (views, made) = topics_of(&mut connection, args, run).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
+        let mut keeping = BTreeMap::new();
+        for view in views.iter().filter(|_| args.reads_again()) {
+            keeping.insert(
+                view.name.clone(),
+                Keeping::of(&settings_of(&mut connection, &view.name).await),
+            );
+        }
         let cluster = cluster::look(&mut connection, target.is_embedded()).await;
         let layout = Arc::new(Layout::new(views));
         let schema_id = registry::register(args, &layout.topics).await?;
@@ -148,10 +157,32 @@ impl Ready {
             environment,
             cluster,
             topic_settings,
+            keeping,
             made,
             job,
             intervals,
         })
+    }
+
+    /// What the cluster still has of the run, if that is to be asked: after trouble, and once groups have read to the end.
+    async fn read_again(&self, is_drained: bool, session: &Session) -> ReadAgain {
+        let args = &self.args;
+        if !is_drained || args.consumer_count() == 0 || !args.reads_again() {
+            return ReadAgain::NotAsked;
+        }
+        if self.keeping.values().any(|keeping| keeping.may_compact) {
+            return ReadAgain::Compacted;
+        }
+        let first_group = &self.job.progress.places[..self.job.layout.slots()];
+        let read: Vec<i64> = first_group.iter().map(|place| place.position.load(Relaxed)).collect();
+        // What it counts is no part of the run.
+        let progress = Arc::new(Progress::new(args, self.job.starts.to_vec()));
+        let reader = Job { progress, ..self.job.clone() }.consumer(0, 0);
+        let began = self.job.progress.starts_at();
+        let may_be_trimmed =
+            |topic: &str| self.keeping[topic].may_delete(clock::now().since(began));
+        let kept = reader.read_again(&read, may_be_trimmed, || session.is_interrupted()).await;
+        kept.map_or_else(ReadAgain::Failed, ReadAgain::Done)
     }
 
     fn sampler(&self, csv: Option<&Path>) -> LagSampler {
@@ -232,10 +263,7 @@ async fn measure(
     let mut monitor = Monitor::new(&args, &progress, target, planned, dir, exposed);
     let watched = watch(&ready, &mut crew, target, session, &mut monitor, dir).await;
     let Watched { window, cut, mut sampler, faults, copies, backlog } = watched;
-    let limit = match &cut {
-        Some(_) => clock::now() + DRAIN_CUT_SHORT,
-        None => (window.end() + args.drain_timeout).max(clock::now() + DRAIN_MIN),
-    };
+    let limit = drained_by(&args, window, cut.is_some());
     let drained = match &cut {
         Some(Cut::Gone(_)) => None,
         _ => drain(&args, &mut sampler, &mut monitor, &ready.intervals, limit).await,
@@ -245,6 +273,9 @@ async fn measure(
     let produced = crew.produced(clock::now() + ENDED_WITHIN).await;
     let consumed = crew.consumed(clock::now() + ENDED_WITHIN).await;
     monitor.tick(&ready.intervals, &None);
+    let again = ready.read_again(drained.is_some() && cut.is_none(), session).await;
+    let is_interrupted = matches!(again, ReadAgain::Failed(_)) && session.is_interrupted();
+    let cut = cut.or(is_interrupted.then_some(Cut::Interrupted));
     if !matches!(cut, Some(Cut::Gone(_))) {
         let cleaning = clean_up(&args, target, &ready.made, ready.job.run);
         let _ = within(CLEAN_UP_WITHIN, cleaning).await;
@@ -266,6 +297,7 @@ async fn measure(
         produced,
         consumed,
         drained,
+        again,
         sampler: &sampler,
         monitor,
         layout: &ready.job.layout,
@@ -520,6 +552,14 @@ async fn suffer_all(
             recovered_after_s: None,
             error,
         });
+    }
+}
+
+/// Until when groups may read what is left.
+fn drained_by(args: &Args, window: Window, is_cut: bool) -> Nanos {
+    match is_cut {
+        true => clock::now() + DRAIN_CUT_SHORT,
+        false => (window.end() + args.drain_timeout).max(clock::now() + DRAIN_MIN),
     }
 }
 

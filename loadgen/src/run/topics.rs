@@ -100,6 +100,32 @@ pub(crate) async fn settings_of(
     entries.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()
 }
 
+/// What a topic may take away by itself. What its settings do not tell, it may.
+pub(super) struct Keeping {
+    pub(super) may_compact: bool,
+    /// So long it keeps every record; `None`: for ever.
+    for_ms: Option<u64>,
+}
+
+impl Keeping {
+    pub(super) fn of(settings: &BTreeMap<String, String>) -> Self {
+        let number =
+            |name| settings.get(name).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
+        let for_ms = if number("retention.bytes") < 0 { number("retention.ms") } else { 0 };
+        Self {
+            may_compact: settings
+                .get("cleanup.policy")
+                .is_none_or(|policy| policy.contains("compact")),
+            for_ms: u64::try_from(for_ms).ok(),
+        }
+    }
+
+    /// Whether a record of this age may be gone. Twice the age: the broker's clock is another one.
+    pub(super) fn may_delete(&self, age_ns: u64) -> bool {
+        self.for_ms.is_some_and(|for_ms| for_ms <= 2 * (age_ns / 1_000_000))
+    }
+}
+
 /// Topics and groups of a run are of no use after it.
 pub(crate) async fn clean_up(args: &Args, target: &Target, made: &[String], run: u64) {
     if args.keep_topic || target.is_thrown_away() {
@@ -120,5 +146,27 @@ pub(crate) async fn clean_up(args: &Args, target: &Target, made: &[String], run:
             let request = DeleteGroupsRequest { groups_names: vec![group] };
             let _ = cluster.ask_at::<_, DeleteGroupsResponse>(&address, &request).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_say_so_excuse_what_is_missing() {
+        let after_a_minute = |policy: &str, bytes: &str, ms: &str| {
+            let all =
+                [("cleanup.policy", policy), ("retention.bytes", bytes), ("retention.ms", ms)];
+            let told = all.into_iter().filter(|(_, value)| !value.is_empty());
+            let keeping =
+                Keeping::of(&told.map(|(name, value)| (name.into(), value.into())).collect());
+            (keeping.may_compact, keeping.may_delete(60_000_000_000))
+        };
+        assert_eq!(after_a_minute("delete", "-1", "604800000"), (false, false));
+        assert_eq!(after_a_minute("delete", "-1", "-1"), (false, false));
+        assert_eq!(after_a_minute("delete", "-1", "30000"), (false, true));
+        assert_eq!(after_a_minute("compact,delete", "1000", "-1"), (true, true));
+        assert_eq!(after_a_minute("", "", ""), (true, true));
     }
 }

@@ -80,7 +80,7 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) anomalies: Vec<Anomaly>,
     /// Of the current assignment, by slot and producer.
     #[serde(skip)]
-    seen: BTreeMap<(usize, u32), Seen>,
+    pub(super) seen: BTreeMap<(usize, u32), Seen>,
     /// Of each assignment that is over, by group, slot and producer.
     pub(crate) sessions: Vec<((usize, usize, u32), Seen)>,
 }
@@ -261,7 +261,7 @@ impl Consumer {
     }
 
     /// Who leads each slot now, as far as anyone tells.
-    async fn leaders(&self) -> Vec<String> {
+    pub(super) async fn leaders(&self) -> Vec<String> {
         let asked = leaders_of(&self.bootstrap, &self.args.client(), &self.layout.topics).await;
         let known = asked.ok().filter(|leaders| leaders.len() == self.layout.slots());
         known.unwrap_or_else(|| self.layout.leaders.clone())
@@ -373,7 +373,13 @@ impl Consumer {
         session
     }
 
-    fn limits(&self) -> FetchLimits {
+    /// What is asked for a slot, from an offset on.
+    pub(super) fn ask_for(&self, (slot, offset): (usize, i64)) -> (TopicRef<'_>, FetchAsk) {
+        let (topic, partition) = self.layout.place(slot);
+        (TopicRef::Name(topic), FetchAsk { partition, offset })
+    }
+
+    pub(super) fn limits(&self) -> FetchLimits {
         FetchLimits {
             max_wait_ms: self.args.fetch_max_wait_ms,
             min_bytes: self.args.fetch_min_bytes,
@@ -404,10 +410,7 @@ impl Consumer {
                     connection = Some(Connection::open(&leader, &self.args.client()).await?);
                 }
                 let connection = connection.as_mut().expect("made above");
-                let asked = asks.iter().map(|&(slot, offset)| {
-                    let (topic, partition) = self.layout.place(slot);
-                    (TopicRef::Name(topic), FetchAsk { partition, offset })
-                });
+                let asked = asks.iter().map(|ask| self.ask_for(*ask));
                 reader::ask(connection, &mut out, self.limits(), asked).await
             }
             .await;
@@ -450,6 +453,24 @@ impl Consumer {
             acquired: None,
             scratch,
         }
+    }
+
+    /// Takes in one response, outside of a group.
+    ///
+    /// # Errors
+    /// What it tells, also of a partition.
+    pub(super) fn take_response(
+        &self,
+        frame: &[u8],
+        version: i16,
+        asks: &mut [(usize, i64)],
+        outcome: &mut ConsumerOutcome,
+    ) -> Result<(), String> {
+        let (shared, session) = (RefCell::new(std::mem::take(outcome)), Session::default());
+        let taken = self.on_response(frame, version, asks, &mut Vec::new(), &shared, &session);
+        *outcome = shared.into_inner();
+        let told = std::mem::take(&mut outcome.errors).into_keys().next();
+        taken.and(told.map_or(Ok(()), Err))
     }
 
     /// Takes in one response; false if a partition had an error that may pass.

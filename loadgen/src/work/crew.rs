@@ -36,6 +36,24 @@ pub(crate) struct Job {
     pub(crate) clock_offset: i64,
 }
 
+impl Job {
+    /// The member of this number in a group.
+    pub(crate) fn consumer(&self, group: usize, number: usize) -> Consumer {
+        Consumer {
+            args: Arc::clone(&self.args),
+            layout: Arc::clone(&self.layout),
+            run: self.run,
+            bootstrap: self.servers.clone(),
+            group,
+            number,
+            clock_offset: self.clock_offset,
+            starts: Arc::clone(&self.starts),
+            progress: Arc::clone(&self.progress),
+            intervals: self.intervals.clone(),
+        }
+    }
+}
+
 /// The threads of a run on this machine.
 pub(crate) struct Crew {
     job: Job,
@@ -68,18 +86,7 @@ impl Crew {
             let spawned = thread::spawn("consumer", None, move || {
                 process::precise_timers();
                 let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
-                let make = |worker: usize| Consumer {
-                    args: Arc::clone(&job.args),
-                    layout: Arc::clone(&job.layout),
-                    run: job.run,
-                    bootstrap: job.servers.clone(),
-                    group: worker / count,
-                    number: worker % count,
-                    clock_offset: job.clock_offset,
-                    starts: Arc::clone(&job.starts),
-                    progress: Arc::clone(&job.progress),
-                    intervals: job.intervals.clone(),
-                };
+                let make = |worker: usize| job.consumer(worker / count, worker % count);
                 let consumers: Vec<_> = workers.into_iter().map(make).collect();
                 runtime
                     .block_on(all(consumers.into_iter().map(Consumer::run)))

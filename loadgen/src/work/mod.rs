@@ -16,6 +16,7 @@ pub(crate) mod producer;
 mod producing;
 pub(crate) mod progress;
 pub(crate) mod reader;
+pub(crate) mod reread;
 mod share_consumer;
 mod transaction;
 pub(crate) mod verifier;

@@ -9,7 +9,8 @@ use wire::header::{finish_frame, read_response_header};
 
 /// Up to here loadgen fetches by topic name.
 const FETCH_VERSION_MAX: i16 = 12;
-const WHOLE: FetchLimits = FetchLimits {
+/// For who reads what is there, as fast as that goes.
+pub(super) const WHOLE: FetchLimits = FetchLimits {
     max_wait_ms: 500,
     min_bytes: 1,
     max_bytes: 50 * 1024 * 1024,

@@ -86,6 +86,11 @@ impl Seen {
         Verdict::OutOfOrder
     }
 
+    /// The lowest number that was seen.
+    pub(crate) fn first(&self) -> Option<u64> {
+        self.ranges().first().map(|(first, _)| *first)
+    }
+
     /// What was seen, as ranges in order: first number to the number behind the last.
     fn ranges(&self) -> Vec<Span> {
         let mut ranges = Vec::new();

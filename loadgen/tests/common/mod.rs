@@ -42,11 +42,13 @@ pub(crate) struct OwnBroker {
 
 impl OwnBroker {
     pub(crate) fn start() -> Self {
+        Self::start_at("127.0.0.1:0")
+    }
+
+    pub(crate) fn start_at(listener: &str) -> Self {
         let data = temporary();
         let mut command = program();
-        command
-            .args(["embedded-broker", "--listeners", "127.0.0.1:0", "--log.dirs"])
-            .arg(data.path());
+        command.args(["embedded-broker", "--listeners", listener, "--log.dirs"]).arg(data.path());
         command.args(["--group.initial.rebalance.delay.ms", "200"]);
         command.stdout(Stdio::piped()).stderr(Stdio::null());
         let (child, address) = listening(&mut command);
