@@ -147,6 +147,14 @@ class Node:
                 except OSError:
                     return
 
+    def freeze(self):
+        """Whatever it writes hangs."""
+        run("fsfreeze", "--freeze", self.disk)
+
+    def thaw(self):
+        # It fails where nothing is frozen.
+        subprocess.run(["fsfreeze", "--unfreeze", self.disk], capture_output=True)
+
     def empty(self):
         os.remove(os.path.join(self.disk, "ballast"))
 
@@ -180,6 +188,9 @@ def trouble(kind, node):
     if kind == "full disk":
         machine.fill()
         return machine.empty
+    if kind == "frozen disk":
+        machine.freeze()
+        return machine.thaw
     if kind == "kill all":
         for one in nodes.values():
             one.kill()
@@ -199,7 +210,7 @@ def trouble(kind, node):
 
 
 KINDS = ["kill"] * 4 + ["pause", "pause", "stop", "wipe", "full disk", "kill all", "cut from its peers", "cut from all"]
-KINDS += ["power cut", "power cut", "cut from one", "speaks to nobody", "hears nobody", "rot"]
+KINDS += ["power cut", "power cut", "cut from one", "speaks to nobody", "hears nobody", "rot", "frozen disk"]
 
 
 def rows(*arguments):
@@ -258,6 +269,7 @@ def check(what):
 
 def end_all():
     for node in nodes.values():
+        node.thaw()
         node.signal(signal.SIGCONT)
         node.kill()
 

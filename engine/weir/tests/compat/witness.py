@@ -136,7 +136,8 @@ class Writer(threading.Thread):
             lost = [one for one in records if one not in there]
             assert not lost, f"{what}: {self.topic}-{partition} lost {len(lost)} of {len(records)} acknowledged records: {lost[:3]}"
             numbers = [number for _, number in found[partition]]
-            assert numbers == list(range(len(numbers))), f"{what}: {self.topic}-{partition} has records twice, or not in order"
+            wrong = next((found[partition][max(due - 1, 0) : due + 2] for due, number in enumerate(numbers) if number != due), None)
+            assert not wrong, f"{what}: {self.topic}-{partition} has records twice, or not in order; offsets and numbers: {wrong}"
             assert self.is_alive() or len(numbers) == len(records), (
                 f"{what}: {self.topic}-{partition} has {len(numbers)} records and {len(records)} were acknowledged"
             )
