@@ -253,7 +253,8 @@ impl TransactionCoordinator {
                 if expected.is_some_and(|expected| expected != transaction.producer) {
                     return Err(ErrorCode::ProducerFenced);
                 }
-                self.prepare(now, id, false, true, false, fresh);
+                // Who has shown that it holds the id asks again with the epoch that it has.
+                self.prepare(now, id, false, true, expected.is_some(), fresh);
                 return Err(ErrorCode::ConcurrentTransactions);
             }
             _ => {}
@@ -411,11 +412,9 @@ impl TransactionCoordinator {
                 Ok(self.transactions[id].next_producer())
             }
             _ if state.is_ending() => {
-                // A client of KIP-890 that was not fenced has an older epoch by now.
-                if version == ClientVersion::V2 && !is_repeated {
-                    return Err(ErrorCode::ProducerFenced);
-                }
-                if matching { Err(ErrorCode::ConcurrentTransactions) } else { invalid }
+                // Only who has ended this transaction knows its new epoch, and means the next one.
+                let is_next = version == ClientVersion::V2 && !is_repeated;
+                if matching || is_next { Err(ErrorCode::ConcurrentTransactions) } else { invalid }
             }
             TransactionState::CompleteCommit | TransactionState::CompleteAbort
                 if version == ClientVersion::V1 || is_repeated =>
@@ -785,6 +784,45 @@ mod tests {
         assert_eq!(rig.init(Some(first)), Err(ErrorCode::ProducerFenced));
         let stranger = Producer { id: ProducerId(5), epoch: 2 };
         assert_eq!(rig.init(Some(stranger)), Err(ErrorCode::ProducerFenced));
+    }
+
+    #[test]
+    fn another_epoch_is_given_once_also_by_the_next_coordinator() {
+        let mut rig = Rig::new();
+        let first = rig.init(None).unwrap();
+        assert_eq!(rig.init(Some(first)), Ok(at(first, 1)));
+        rig.restart();
+        assert_eq!(rig.init(Some(first)), Ok(at(first, 1)));
+        // Not once somebody else has the id.
+        assert_eq!(rig.init(None), Ok(at(first, 2)));
+        rig.restart();
+        assert_eq!(rig.init(Some(at(first, 1))), Err(ErrorCode::ProducerFenced));
+    }
+
+    #[test]
+    fn who_asks_for_another_epoch_in_its_transaction_does_not_fence_itself() {
+        for is_taken_over in [false, true] {
+            let mut rig = Rig::new();
+            let first = rig.init(None).unwrap();
+            rig.add(first).unwrap();
+            let asks = Some(first).filter(|_| !is_taken_over);
+            assert_eq!(rig.init(asks), Err(ErrorCode::ConcurrentTransactions));
+            assert!(!rig.complete().marker.commit);
+            let expected =
+                if is_taken_over { Err(ErrorCode::ProducerFenced) } else { Ok(at(first, 1)) };
+            assert_eq!(rig.init(Some(first)), expected);
+        }
+    }
+
+    #[test]
+    fn who_aborts_while_its_last_markers_are_under_way_is_not_fenced() {
+        let mut rig = Rig::new();
+        let first = rig.init(None).unwrap();
+        rig.add(first).unwrap();
+        let next = rig.end(first, true, ClientVersion::V2).unwrap();
+        assert_eq!(rig.end(next, false, ClientVersion::V2), Err(ErrorCode::ConcurrentTransactions));
+        assert!(rig.complete().marker.commit);
+        assert_eq!(rig.end(next, false, ClientVersion::V2), Ok(at(first, 2)));
     }
 
     #[test]

@@ -14,6 +14,8 @@ const VALUE_VERSION: i16 = 1;
 const TAG_PREVIOUS_PRODUCER_ID: u32 = 0;
 const TAG_NEXT_PRODUCER_ID: u32 = 1;
 const TAG_CLIENT_VERSION: u32 = 2;
+/// Weir's own, far from Apache Kafka's, which passes over it: else the next coordinator would fence a producer whose answer was lost.
+const TAG_LAST_EPOCH: u32 = 10_000;
 
 /// The record of a transactional id, or of its end.
 pub(crate) fn transaction_record(id: &str, transaction: Option<&Transaction>) -> LogRecord {
@@ -53,6 +55,7 @@ fn value_of(transaction: &Transaction) -> Vec<u8> {
     if transaction.client_version != 0 {
         tags.push((TAG_CLIENT_VERSION, transaction.client_version.to_be_bytes().to_vec()));
     }
+    tags.extend(transaction.last_epoch.map(|epoch| (TAG_LAST_EPOCH, epoch.to_be_bytes().to_vec())));
     put_unsigned(&mut out, tags.len() as u64);
     for (tag, bytes) in tags {
         put_unsigned(&mut out, u64::from(tag));
@@ -111,6 +114,7 @@ fn read_value(value: &[u8]) -> Result<Transaction, WireError> {
                 TAG_PREVIOUS_PRODUCER_ID => transaction.previous_id = id(field.i64()?),
                 TAG_NEXT_PRODUCER_ID => transaction.next_id = id(field.i64()?),
                 TAG_CLIENT_VERSION => transaction.client_version = field.i16()?,
+                TAG_LAST_EPOCH => transaction.last_epoch = Some(field.i16()?),
                 _ => {}
             }
         }

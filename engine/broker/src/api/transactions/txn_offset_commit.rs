@@ -101,6 +101,7 @@ async fn commit(
         }
         // This client knows a coordinator here, and no partition.
         ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
+        ErrorCode::ConcurrentTransactions => ErrorCode::CoordinatorLoadInProgress,
         ErrorCode::KafkaStorageError
         | ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
