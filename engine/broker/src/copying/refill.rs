@@ -25,6 +25,8 @@ use wire::metadata_records::LOST;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// So long a partition that is in doubt waits for the others. From then on they are asked once in that time.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// A replica that was needed is not given up again for so long: two that are damaged would hand the lead to each other all the time.
+const RESTS: Duration = Duration::from_secs(60);
 /// Of damage in one piece.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -48,6 +50,7 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
             let Some(hosted) = shard.replica(id) else { continue };
             if hosted.is_given_up.get() && !may_go(&shard, &hosted) {
                 give_up(&shard, &hosted, false);
+                *due = now + RESTS;
             }
             if now < *due {
                 continue;
@@ -135,9 +138,11 @@ fn may_go(shard: &Shard, hosted: &HostedPartition) -> bool {
         && (is_spare || hosted.role() == Role::Leads)
 }
 
-/// Has the controllers told, or told that it is back. Their metadata then has the copier leave it out, or take it again.
+/// Has the controllers told that it is lost, or that it is back.
 fn give_up(shard: &Rc<Shard>, hosted: &HostedPartition, is_given_up: bool) {
     hosted.is_given_up.set(is_given_up);
+    // Its copier begins another session, without it or with it.
+    shard.hosted_changes.set(shard.hosted_changes.get() + 1);
     shard.membership.has_failed.set(true);
     // It may have been elected meanwhile.
     shard.obey(shard.image());

@@ -542,7 +542,10 @@ fn a_replica_that_cannot_be_mended_is_kept_where_nobody_has_more() {
         run.restart_with(broker, |disk| disk.cut(&first_file(), one_record(0).len() as u64));
     }
     assert_eq!(read_from_first(&mut run, 4), ErrorCode::KafkaStorageError);
-    run.world.run_for(Duration::from_secs(45));
+    for _ in 0..450 {
+        run.world.run_for(Duration::from_millis(100));
+        assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(1)));
+    }
     assert!(run.members[0].disk.byte_at(&first_file(), 2 * one_record(0).len() as u64).is_some());
 }
 

@@ -104,8 +104,14 @@ impl Log {
             (known.log_path(&self.dir()), plan)
         };
         let mut rot = Rot { segment, position: plan.from, offset: plan.offset };
+        let ends_at = self.state.borrow().segments.get(segment + 1).map(|next| next.base);
         let pass = |batch: RecordBatch<'_>, position| {
-            if position == rot.position && self.belongs_at(batch, rot.offset, plan.gaps) {
+            // No checksum covers an offset, and behind a gap any larger one belongs.
+            let is_inside = ends_at.is_none_or(|end| batch.last_offset() < end);
+            if position == rot.position
+                && is_inside
+                && self.belongs_at(batch, rot.offset, plan.gaps)
+            {
                 rot.position += batch.bytes().len() as u32;
                 rot.offset = batch.last_offset().plus(1);
             }
