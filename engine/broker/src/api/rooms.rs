@@ -137,6 +137,11 @@ impl<'a> Topics<'a> {
 pub(crate) struct Partitions<'a>(pub(super) &'a Rc<Shard>);
 
 impl<'a> Partitions<'a> {
+    /// As `Node::is_cut_off`.
+    pub(crate) fn is_cut_off(self) -> bool {
+        self.0.node.is_cut_off()
+    }
+
     /// Whether a request came where followers do.
     pub(crate) fn is_for_brokers(self, request: &Request) -> bool {
         self.0.node.is_for_brokers(request.listener)
@@ -310,7 +315,9 @@ impl Groups<'_> {
     ) -> Result<T, ErrorCode> {
         state_log::at_home(self.0, group, move |shard, log: Rc<groups::GroupLog>| async move {
             let admitted = |here: Here<'_>, coordinator: &mut GroupCoordinator, now| {
-                log.hosted().producers.borrow().admit_transactional(producer, proof)?;
+                let (hosted, again) = (log.hosted(), ErrorCode::CoordinatorNotAvailable);
+                let admitted = hosted.producers.borrow().admit_transactional(producer, proof);
+                admitted.map_err(|error| hosted.or_again(error, proof, again))?;
                 Ok(step(here, coordinator, now))
             };
             log.run(&shard, admitted).await?

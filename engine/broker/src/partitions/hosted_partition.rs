@@ -260,10 +260,28 @@ impl HostedPartition {
         proof: Option<Proof>,
     ) -> Result<Admission, ErrorCode> {
         let producers = self.producers.borrow();
-        match self.refusals.recent(of) {
-            Some(error) if producers.lacks_forerunner(batch) => Err(error),
-            _ => producers.admit(batch, proof),
+        if let Some(error) = self.refusals.recent(of) {
+            if producers.lacks_forerunner(batch) {
+                return Err(error);
+            }
+            self.refusals.forget(of);
         }
+        let again = ErrorCode::NotEnoughReplicas;
+        let admitted =
+            producers.admit(batch, proof).map_err(|error| self.or_again(error, proof, again));
+        admitted.inspect_err(|error| self.refusals.note(Some(of), *error))
+    }
+
+    /// What a write in a transaction is refused with. If its coordinator has agreed, among replicas it is to come `again`: another
+    /// leader may have had the last marker, or that came while the coordinator was asked.
+    pub(crate) fn or_again(
+        &self,
+        error: ErrorCode,
+        proof: Option<Proof>,
+        again: ErrorCode,
+    ) -> ErrorCode {
+        let may_pass = error == ErrorCode::InvalidTxnState && proof.is_some() && self.has_others();
+        if may_pass { again } else { error }
     }
 
     fn epoch(&self) -> LeaderEpoch {

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// What was sent before its client heard of a refusal has come by then. So long a true gap is not told, either.
 const UNDER_WAY: Duration = Duration::from_secs(1);
+/// What a producer sent behind a batch of its own may wait for its coordinator first. That ends with its batch that is due.
+const UNDER_WAY_OF_ONE: Duration = Duration::from_secs(10);
 /// The oldest refusal makes room.
 const KEPT_MAX: usize = 64;
 
@@ -36,7 +38,13 @@ impl Refusals {
         if all.len() == KEPT_MAX {
             all.remove(0);
         }
-        all.push(Refusal { of, error, until: clock::now() + UNDER_WAY });
+        let lasts = if of.is_some() { UNDER_WAY_OF_ONE } else { UNDER_WAY };
+        all.push(Refusal { of, error, until: clock::now() + lasts });
+    }
+
+    /// A producer has sent the batch that is due.
+    pub(super) fn forget(&self, producer: ProducerId) {
+        self.0.borrow_mut().retain(|one| one.of != Some(producer));
     }
 
     /// Why a batch of this producer was refused, if what was sent behind it may still come.

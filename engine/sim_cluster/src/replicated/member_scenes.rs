@@ -428,6 +428,7 @@ fn a_coordinator_that_was_replaced_tells_nothing_of_how_it_was() {
     // Clients still reach it.
     for other in [run.members[1].machine, run.members[2].machine, run.controller_machine] {
         run.world.cut_link(run.members[0].machine, other, true);
+        run.world.cut_link(other, run.members[0].machine, true);
     }
     run.world.run_for(Duration::from_secs(2));
     let new = run.model().leader_of("__transaction_state", 0).unwrap();
@@ -436,6 +437,8 @@ fn a_coordinator_that_was_replaced_tells_nothing_of_how_it_was() {
         let producer = begin(new, 9).await;
         let batch = batch_of(&[0; 8], Some((producer, 0, true)));
         let sent = old.produce(11, Some("t"), -1, (WIDE, 0), &batch).await;
+        // Another connection: that one may wait still.
+        old.close();
         [sent, old.committed("g", WIDE, 0).await]
     });
     // Neither that the producer is fenced, nor that the group is at 5.
@@ -630,4 +633,53 @@ fn what_was_sent_behind_a_batch_whose_coordinator_was_away_is_refused_alike() {
     assert_eq!(send(&mut run, 1), refused);
     assert_eq!(send_numbered(&mut run, 1, 77_000, 9), ErrorCode::None, "others are not concerned");
     assert_eq!([send(&mut run, 0), send(&mut run, 1)], [ErrorCode::None; 2]);
+}
+
+/// The first broker hears no controller, until others lead in its place. Clients and brokers still reach it.
+fn replace_first(run: &mut Run) {
+    run.world.cut_link(run.members[0].machine, run.controller_machine, true);
+    run.world.cut_link(run.controller_machine, run.members[0].machine, true);
+    run.world.run_for(Duration::from_secs(2));
+    assert_eq!(run.model().leader_of(WIDE, 0), Some(BrokerId(2)));
+}
+
+#[test]
+fn a_leader_that_was_replaced_has_no_consumer_give_up_its_offset() {
+    let mut run = calm();
+    replace_first(&mut run);
+    assert_eq!(send_numbered(&mut run, 2, 1, 0), ErrorCode::None);
+    assert_eq!(read_from_first(&mut run, 1), ErrorCode::NotLeaderOrFollower);
+    let leader_epoch = Some(model::LeaderEpoch(1));
+    let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
+    let topics = vec![OffsetForLeaderTopic { topic: WIDE.to_owned(), partitions }];
+    let (mut old, request) =
+        (run.peer_of(1), OffsetForLeaderEpochRequest { topics, ..Default::default() });
+    let told: OffsetForLeaderEpochResponse =
+        run.visit(async move |_| old.ask(&request, 3).await.unwrap());
+    assert_eq!(told.topics[0].partitions[0].error_code, ErrorCode::NotLeaderOrFollower.code());
+}
+
+#[test]
+fn a_leader_that_has_missed_a_marker_spoils_no_transaction() {
+    let mut run = calm();
+    assert!(run.model().create_on(&[3], "__transaction_state", 1, 1, 1));
+    run.until_whole_for(Duration::from_millis(600));
+    let (mut old, mut coordinator) = (run.peer_of(1), run.peer_of(3));
+    let first = run.visit(async move |mut leaders| {
+        let request = InitProducerIdRequest {
+            transactional_id: Some("t".to_owned()),
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        let told: InitProducerIdResponse = coordinator.ask(&request, 4).await.unwrap();
+        let first = Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
+        assert!(leaders.send_in("t", first, 0, (WIDE, 0), 0).await.1);
+        first
+    });
+    replace_first(&mut run);
+    let told = run.visit(async move |mut leaders| {
+        let next = leaders.end("t", first, true, 0).await.unwrap();
+        old.produce(12, Some("t"), -1, (WIDE, 0), &batch_of(&[0; 8], Some((next, 0, true)))).await
+    });
+    assert_eq!(told.map(|(error, _)| error), Some(ErrorCode::NotEnoughReplicas));
 }

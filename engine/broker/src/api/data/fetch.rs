@@ -452,6 +452,7 @@ fn begin(
         None if from < hosted.log.log_start() && leader.check_epoch(epoch).is_ok() => {
             Err(ErrorCode::OffsetOutOfRange)
         }
+        None if may_be_newer(shard, hosted, fetch, from) => Err(ErrorCode::NotLeaderOrFollower),
         None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
         Some(_) => Ok(()),
     };
@@ -481,6 +482,14 @@ fn begin(
         None => sure_end.unwrap_or(from),
     };
     (result, below)
+}
+
+/// Whether another broker may lead by now, and have given a consumer this offset: told that there is none, it would give it up.
+fn may_be_newer(shard: &Shard, hosted: &Hosted, fetch: &FetchRequest<'_>, from: Offset) -> bool {
+    fetch.replica_id < 0
+        && from > hosted.log.log_end()
+        && hosted.has_others()
+        && shard.node.is_cut_off()
 }
 
 /// A follower asks: where its log parts from the one here (KIP-595). Else it counts that it has all before.

@@ -25,6 +25,8 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
+/// From here on a client knows OFFSET_NOT_AVAILABLE (KIP-207).
+const NOT_AVAILABLE_SINCE: i16 = 5;
 
 pub(crate) async fn handle(
     held: Partitions<'_>,
@@ -85,7 +87,7 @@ pub(crate) async fn handle(
                 None => refused(ErrorCode::UnknownTopicOrPartition),
             };
             answer.partition_index = index;
-            partitions.push(answer);
+            partitions.push(as_known_in(request.version, answer));
         }
         // A topic of which nothing is asked, or all was told before, is not told.
         if !partitions.is_empty() {
@@ -93,6 +95,17 @@ pub(crate) async fn handle(
         }
     }
     Ok(ListOffsetsResponse { topics, ..Default::default() })
+}
+
+/// An answer, in words that a client of this version knows.
+fn as_known_in(
+    version: i16,
+    mut answer: ListOffsetsPartitionResponse,
+) -> ListOffsetsPartitionResponse {
+    if answer.error_code == ErrorCode::OffsetNotAvailable.code() && version < NOT_AVAILABLE_SINCE {
+        answer.error_code = ErrorCode::LeaderNotAvailable.code();
+    }
+    answer
 }
 
 /// The same error for all that is asked of a topic.

@@ -24,6 +24,7 @@ pub(crate) async fn handle(
     let rights = held.rights(request);
     // Also whoever copies partitions asks.
     let copies = rights.cluster(Operation::ClusterAction).is_ok();
+    let is_cut_off = held.is_cut_off();
     for topic in asked.topics {
         let may = rights
             .topic(Operation::Describe, &topic.topic)
@@ -37,8 +38,9 @@ pub(crate) async fn handle(
             let mut answer = match known {
                 _ if may.is_err() => refused(may.unwrap_err()),
                 Some(id) => {
-                    let found =
-                        held.at(id, move |hosted, _| async move { Ok(look_up(&hosted, asked)) });
+                    let found = held.at(id, move |hosted, _| async move {
+                        Ok(look_up(&hosted, asked, is_cut_off))
+                    });
                     found.await.unwrap_or_else(refused)
                 }
                 None => refused(ErrorCode::UnknownTopicOrPartition),
@@ -55,11 +57,19 @@ fn refused(error: ErrorCode) -> EpochEndOffset {
     EpochEndOffset { error_code: error.code(), ..Default::default() }
 }
 
-fn look_up(hosted: &HostedPartition, asked: OffsetForLeaderPartition) -> EpochEndOffset {
+fn look_up(
+    hosted: &HostedPartition,
+    asked: OffsetForLeaderPartition,
+    is_cut_off: bool,
+) -> EpochEndOffset {
     if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
         return refused(error.error_code());
     }
     let current = hosted.leader.borrow().epoch();
+    if is_cut_off && hosted.has_others() && asked.leader_epoch > Some(current) {
+        // It may be the next leader's. Told that there is no such epoch, a consumer gives up its offset.
+        return refused(ErrorCode::NotLeaderOrFollower);
+    }
     let known = |epoch: &LeaderEpoch| (LeaderEpoch(0)..=current).contains(epoch);
     let Some(asked) = asked.leader_epoch.filter(known) else {
         return EpochEndOffset::default();
