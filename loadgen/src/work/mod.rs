@@ -19,4 +19,5 @@ pub(crate) mod reader;
 pub(crate) mod reread;
 mod share_consumer;
 mod transaction;
+mod unanswered;
 pub(crate) mod verifier;

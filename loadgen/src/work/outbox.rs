@@ -8,6 +8,7 @@ use crate::work::histogram::Run;
 use crate::work::producer::{OUTAGE_MIN_S, Producer, ProducerOutcome, SlotNumbers};
 use crate::work::progress::{Interval, Kind};
 use crate::work::transaction::Transactions;
+use crate::work::unanswered::Unanswered;
 use crate::work::verifier::Span;
 use client::{Connection, Stream, leaders_of, receive_frame};
 use model::{ErrorCode, TopicRef};
@@ -68,6 +69,14 @@ struct Lane {
     sending: Cell<bool>,
 }
 
+impl Lane {
+    /// Batches that were taken and not sent, one of a partition at most, are ahead of later ones again.
+    fn put_back(&self, batches: Vec<Sealed>) {
+        let mut ready = self.ready.borrow_mut();
+        batches.into_iter().for_each(|batch| ready.push_front(batch));
+    }
+}
+
 struct Link {
     connection: Connection,
     version: i16,
@@ -94,6 +103,8 @@ pub(super) struct Outbox {
     pub(super) buffered_bytes: Cell<u64>,
     /// Per slot, when it acknowledged last.
     acknowledged_at: Vec<Cell<Nanos>>,
+    /// Per slot, if the producer is idempotent.
+    unanswered: RefCell<Vec<Unanswered>>,
     refreshing: Cell<bool>,
     changed: Notify,
     pub(super) spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
@@ -110,6 +121,10 @@ impl Outbox {
         });
         let outbox = Rc::new(Self {
             identity: RefCell::default(),
+            unanswered: RefCell::new(match producer.args.is_idempotent() {
+                true => vec![Unanswered::default(); producer.layout.slots()],
+                false => Vec::new(),
+            }),
             transactions,
             is_doomed: Cell::new(false),
             lanes: RefCell::default(),
@@ -330,6 +345,9 @@ impl Outbox {
     }
 
     fn recycle(&self, mut batch: Sealed) {
+        if let Some(sent) = self.unanswered.borrow_mut().get_mut(batch.slot) {
+            sent.end(batch.first_sequence);
+        }
         self.buffered_bytes.set(self.buffered_bytes.get() - batch.bytes.len() as u64);
         batch.bytes.clear();
         batch.planned.clear();
@@ -480,7 +498,11 @@ impl Outbox {
                 break;
             }
             let fits = bytes + batch.bytes.len() <= REQUEST_BYTES || batches.is_empty();
-            if fits && !slots.contains(&batch.slot) && !self.goes_alone(batch.slot) {
+            let is_near = || {
+                let mut all = self.unanswered.borrow_mut();
+                all.get_mut(batch.slot).is_none_or(|sent| sent.admit(batch.first_sequence))
+            };
+            if fits && !slots.contains(&batch.slot) && !self.goes_alone(batch.slot) && is_near() {
                 bytes += batch.bytes.len();
                 slots.push(batch.slot);
                 batches.push(batch);
@@ -538,7 +560,7 @@ impl Outbox {
                 let mut link = lane.link.borrow_mut();
                 let Some(link) = link.as_mut() else {
                     drop(link);
-                    batches.into_iter().for_each(|batch| self.enqueue(batch));
+                    lane.put_back(batches);
                     continue;
                 };
                 let mut out = self.scratch.borrow_mut();
