@@ -258,6 +258,13 @@ fn what_is_lost_after_it_was_consumed_is_counted() {
 }
 
 #[test]
+fn to_read_again_without_consumers_is_refused() {
+    let output = loadgen(&words("--read-again --consumers 0 --dry-run"), &temporary());
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && said.contains("give a consumer"), "{said}");
+}
+
+#[test]
 fn a_node_that_cannot_start_is_told_and_not_waited_for() {
     let _machine = MACHINE.read();
     let (dir, data) = (temporary(), temporary());

@@ -649,6 +649,11 @@ impl Args {
                 "--enable-idempotence and --transaction-duration-ms need --acks all and --max-in-flight 5 at most",
             );
         }
+        if self.read_again && self.consumer_count() == 0 {
+            return wrong(
+                "--read-again verifies records, and with --consumers 0 none are: give a consumer",
+            );
+        }
         if !self.is_transactional() && (self.abort_share > 0.0 || self.transactional_id.is_some()) {
             return wrong(
                 "--abort-share and --transactional-id are of transactions: give --transaction-duration-ms, as 1000",
