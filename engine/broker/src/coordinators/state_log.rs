@@ -245,10 +245,10 @@ where
                 let loaded = timer::before(late_at, log.until_loaded(&owner)).await;
                 loaded.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress))?;
             }
-            let is_in_doubt = owner.node.is_cut_off() && log.hosted.has_others();
+            let may_be_replaced = owner.node.is_cut_off() && log.hosted.has_others();
             let before = log.written();
             let answer = body(Rc::clone(&owner), Rc::clone(&log)).await;
-            if is_in_doubt && !answer.as_ref().is_err_and(|error| error.is_retriable()) {
+            if may_be_replaced && !answer.as_ref().is_err_and(|error| error.is_retriable()) {
                 log.confirm(&owner, before).await?;
             }
             answer
