@@ -18,6 +18,9 @@ use wire::produce;
 static ALLOCATOR: runtime::allocations::Counting = runtime::allocations::Counting;
 
 const REQUESTS: u64 = 2_000;
+/// One request in so many waits for the disk, the last of a round too. Else a disk that stalls decides the counts: what it leaves
+/// of one round is counted in the next, and once the tail's memory is full each batch is written by itself.
+const SYNCED_EVERY: u64 = REQUESTS / 4;
 const PARTITIONS: i32 = 4;
 
 /// A broker in this process, with the one client that it has: what it does depends on nothing else. It serves until the process ends.
@@ -75,20 +78,22 @@ fn main() {
 fn of_one_shard(client: &mut Client) {
     let records = batch(25, 100);
     let thousands = (REQUESTS * 25 * PARTITIONS as u64) as f64 / 1000.0;
-    for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
-        let request = frame(ApiKey::Produce, 9, |out| {
+    let request_with = |acks| {
+        frame(ApiKey::Produce, 9, |out| {
             let batches = (0..PARTITIONS).map(|partition| (partition, &records[..]));
-            produce::put_request(out, 9, acks, 1000, TopicRef::Name("t"), batches);
-        });
-        // Tables have the size they will keep, and the log its slabs.
-        for _ in 0..REQUESTS {
-            client.exchange(&request);
-        }
-        shown(&format!("produce 25 x 100 B, 4 partitions, {name}"), thousands, || {
-            for _ in 0..REQUESTS {
-                client.exchange(&request);
+            produce::put_request(out, 9, acks, 60_000, TopicRef::Name("t"), batches);
+        })
+    };
+    for (name, acks) in [("acks=1", 1), ("acks=all", -1)] {
+        let (request, synced) = (request_with(acks), request_with(-1));
+        let mut round = || {
+            for number in 1..=REQUESTS {
+                client.exchange(if number % SYNCED_EVERY == 0 { &synced } else { &request });
             }
-        });
+        };
+        // Tables have the size they will keep, and the log its slabs.
+        round();
+        shown(&format!("produce 25 x 100 B, 4 partitions, {name}"), thousands, round);
     }
     // Each phase and its warm-up produced so many batches a partition.
     let newest = (4 * REQUESTS as i64 - 1) * 25;
