@@ -33,6 +33,8 @@ CONTROLLERS = {11 + place: address for place, address in enumerate(CONTROLLER.sp
 WEIRS = {5: free_port(), 6: free_port()}
 ALL = ",".join([KAFKA] + [f"127.0.0.1:{port}" for port in WEIRS.values()])
 TOPIC, PARTITIONS = "mixed", 3
+# Of Weir's brokers: the default.
+SESSION_S = 9
 CUTS = "WEIR_OWN_NETWORK" in os.environ
 # For the check: a move there and back, and one kill.
 QUICK = KILLS == "1"
@@ -239,16 +241,70 @@ def check_settings():
             assert refused(port, (brokers, *change)) == {4: bool(CONTROLLERS)}, (port, change)
 
 
+def placed(topic):
+    return {index: one.replicas for index, one in partitions(topic).items()}
+
+
+def place(topic, replicas):
+    """Moves its partitions, and has the first replica of each lead."""
+    plan = plan_file(topic, replicas)
+    subprocess.run([WEIR, "cluster", "-b", KAFKA, "reassign", "execute", plan], check=True, capture_output=True, timeout=60)
+    is_led = lambda: all((one.leader, one.replicas) == (replicas[index][0], replicas[index]) for index, one in partitions(topic).items())
+    until("other coordinators", lambda: hand_leadership_back() or is_led())
+
+
+def hand_over_what_only_weir_writes(controllers):
+    """Kafka's coordinators read logs that end in an empty batch, and a producer's record with Weir's tagged field."""
+    text = lambda value: struct.pack(">h", len(value)) + value.encode()
+    name, topics = "handed-over", ["__consumer_offsets", "__transaction_state"]
+
+    def next_epoch(port, producer):
+        """InitProducerId 3: the error, and who it is from then on."""
+        head = struct.pack(">hhihb", 22, 3, 1, -1, 0) + bytes([len(name) + 1]) + name.encode()
+        error, *told = struct.unpack(">hqh", exchange(port, head + struct.pack(">iqhb", 60000, *producer, 0))[9:21])
+        return error, tuple(told)
+
+    def ask(port, key, version, head, tail):
+        """OffsetCommit or OffsetFetch, of one partition: what is told of it."""
+        topic = struct.pack(">i", 1) + text(TOPIC) + struct.pack(">ii", 1, 0)
+        return exchange(port, struct.pack(">hhih", key, version, 1, -1) + text(name) + head + topic + tail)[4 + len(topic) :]
+
+    has_offset = lambda port: ask(port, 9, 1, b"", b"") == struct.pack(">qhh", 77, 0, 0)
+    granted = lambda port, producer: until("an epoch", lambda: (told := next_epoch(port, producer))[0] == 0 and told[1])
+    before, kafka = {topic: placed(topic) for topic in topics}, int(KAFKA.rsplit(":", 1)[1])
+    for topic in topics:
+        place(topic, dict.fromkeys(before[topic], [5, 6]))
+    outside = struct.pack(">i", -1) + text("") + struct.pack(">q", -1)
+    until("a commit", lambda: ask(WEIRS[5], 8, 2, outside, struct.pack(">qh", 77, 0)) == bytes(2))
+    first = granted(WEIRS[5], (-1, -1))
+    second = granted(WEIRS[5], first)
+    # Who hears no controller for a session shows by an empty batch that it still leads, before it answers.
+    deciders = [controller.process.pid for controller in controllers.values()] or [int(PROCESS)]
+    try:
+        for decider in deciders:
+            os.kill(decider, signal.SIGSTOP)
+        time.sleep(SESSION_S + 1)
+        assert has_offset(WEIRS[5]) and next_epoch(WEIRS[5], first) == (0, second)
+        # 47: fenced. A refusal writes no record.
+        assert next_epoch(WEIRS[5], (second[0], 99))[0] == 47
+    finally:
+        for decider in deciders:
+            os.kill(decider, signal.SIGCONT)
+    until("copies after a pause of the controllers", whole, 120)
+    for topic in topics:
+        place(topic, dict.fromkeys(before[topic], [1, 5, 6]))
+        told = tool("DumpLogSegments", "--files", ",".join(glob.glob(f"{HOME}/data/{topic}-[0-3]/*.log")))
+        assert re.search(r"count: 0 .*isvalid: true\s*(Dumping|$)", told), told
+    until("the offset at Kafka", lambda: has_offset(kafka))
+    assert granted(kafka, second) == (second[0], second[1] + 1)
+    for topic in topics:
+        place(topic, before[topic])
+
+
 def hand_over_groups():
     """Members stay, with what they have, while their coordinators go from Kafka to Weir and back: each reads the other's records."""
     ports, members, had = WEIRS | {1: int(KAFKA.rsplit(":", 1)[1])}, [], {}
-    before = {index: one.replicas for index, one in partitions("__consumer_offsets").items()}
-
-    def place(replicas):
-        plan = plan_file("__consumer_offsets", replicas)
-        subprocess.run([WEIR, "cluster", "-b", KAFKA, "reassign", "execute", plan], check=True, capture_output=True, timeout=60)
-        is_led = lambda: all(one.leader == replicas[index][0] for index, one in partitions("__consumer_offsets").items())
-        until("other coordinators", lambda: hand_leadership_back() or is_led())
+    before = placed("__consumer_offsets")
 
     def has(member, port):
         error = member.beat(port)
@@ -262,12 +318,12 @@ def hand_over_groups():
         return not error and row["assignment"] and [row[name] for name in ("consumer_id", "client_id", "host", "assignment")]
 
     for step, leader in enumerate([1, 5, 1, 6]):
-        place({index: sorted(ports, key=lambda node: node != leader) for index in before})
+        place("__consumer_offsets", {index: sorted(ports, key=lambda node: node != leader) for index in before})
         members += [Member(kind, f"{kind}-of-{leader}", TOPIC) for kind in KINDS if step < 2]
         for member in members:
             now = until(f"{member.group} at broker {leader}", lambda: has(member, ports[leader]))
             assert had.setdefault(member.group, now) == now, f"{member.group} had {had[member.group]}, and has {now} at broker {leader}"
-    place(before)
+    place("__consumer_offsets", before)
 
 
 def share(count):
@@ -512,12 +568,16 @@ def main():
     admin = AdminClient({"bootstrap.servers": KAFKA})
     until("all brokers", lambda: len(admin.list_topics(timeout=10).brokers) == 3)
     say("three brokers: Kafka 1, Weir 5 and 6")
-    placed = ",".join(":".join(map(str, ([1, 5, 6] * 2)[p : p + 3])) for p in range(PARTITIONS))
+    assigned = ",".join(":".join(map(str, ([1, 5, 6] * 2)[p : p + 3])) for p in range(PARTITIONS))
     create = ["--bootstrap-server", f"127.0.0.1:{WEIRS[5]}", "--create", "--topic"]
-    tool("TopicCommand", *create, TOPIC, "--replica-assignment", placed, "--config", "min.insync.replicas=2")
-    tool("TopicCommand", *create, "exact", "--replica-assignment", placed, "--config", "min.insync.replicas=2")
+    tool("TopicCommand", *create, TOPIC, "--replica-assignment", assigned, "--config", "min.insync.replicas=2")
+    tool("TopicCommand", *create, "exact", "--replica-assignment", assigned, "--config", "min.insync.replicas=2")
     tool("TopicCommand", *create, "moved", "--replica-assignment", "1,1")
     until("copies", all_in_sync(TOPIC))
+    check_coordinators()
+    if not QUICK:
+        hand_over_what_only_weir_writes(controllers)
+        say("Kafka's coordinators read the empty batch and the tagged field of Weir's")
     # All is remembered, and read a dozen times: a long run writes more slowly.
     rest = max(0.002, int(KILLS) / 5000)
     writer, mover = Writer(ALL, TOPIC, PARTITIONS, rest), Writer(ALL, "moved", 2, rest)
@@ -528,7 +588,6 @@ def main():
     for thread in [transactor, *workers, writer, mover]:
         thread.start()
 
-    check_coordinators()
     check_settings()
     say("all brokers name the same coordinators, and refuse the same settings")
     for there, what in [([5], "to Weir"), ([6, 1], "to both"), ([1], "back to Kafka")]:
