@@ -75,7 +75,7 @@ pub(crate) struct ConsumerOutcome {
     /// When records came last.
     #[serde(skip)]
     received_at: Option<Nanos>,
-    /// The longest time between two receipts of records within the window.
+    /// The longest time between two receipts of records, as far as it lies within the window.
     pub(crate) pause_ns: u64,
     pub(crate) anomalies: Vec<Anomaly>,
     /// Of the current assignment, by slot and producer.
@@ -87,9 +87,9 @@ pub(crate) struct ConsumerOutcome {
 
 impl ConsumerOutcome {
     /// Records came now.
-    fn receive(&mut self, now: Nanos) {
+    fn receive(&mut self, now: Nanos, window: Window) {
         let since = self.received_at.replace(now).unwrap_or(now);
-        self.pause_ns = self.pause_ns.max(now.since(since));
+        self.pause_ns = self.pause_ns.max(now.min(window.end()).since(since.max(window.start())));
     }
 
     /// Keeps what is not as it should be, up to a number.
@@ -646,7 +646,6 @@ impl Taker<'_> {
         if self.window.contains(handled) {
             outcome.consumed_in_window += 1;
             outcome.bytes_in_window += value_bytes as u64;
-            outcome.receive(self.now);
         }
         planned
     }
@@ -738,6 +737,7 @@ impl Taker<'_> {
         }
         *self.scratch = scratch;
         if let Some(planned) = last_planned {
+            outcome.receive(self.now, self.window);
             consumer.place(slot).last_planned.store(planned.0, Relaxed);
         }
         consumer.progress.consumed.fetch_add(count, Relaxed);
@@ -747,6 +747,21 @@ impl Taker<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_counts_also_if_it_begins_before_the_window_or_ends_behind_it() {
+        let longest = |receipts: &[u64]| {
+            let (mut outcome, window) =
+                (ConsumerOutcome::default(), Window::new(Nanos(100), Nanos(200)));
+            receipts.iter().for_each(|at| outcome.receive(Nanos(*at), window));
+            outcome.pause_ns
+        };
+        assert_eq!(longest(&[110, 120, 900]), 80);
+        assert_eq!(longest(&[10, 170, 180]), 70);
+        assert_eq!(longest(&[10, 900]), 100);
+        assert_eq!(longest(&[10, 99, 105]), 5);
+        assert_eq!(longest(&[195, 201, 900]), 5);
+    }
 
     #[test]
     fn only_what_was_given_counts() {
