@@ -7,7 +7,7 @@ use common::{OwnBroker, listening, loadgen, result, temporary, words};
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Nobody listens there, and nobody is given it who asks for any port: one that was only just free
 /// may be another test's a moment later.
@@ -218,6 +218,19 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
     assert!(json["faults"][0]["outage_s"].is_array(), "{text}");
     assert!(json["faults"].as_array().unwrap().iter().all(|one| one["error"].is_null()), "{text}");
     assert_eq!(json["throughput"]["acknowledged_records"], 9000, "{text}");
+}
+
+#[test]
+fn a_partition_that_refuses_is_not_asked_without_a_rest() {
+    let _machine = MACHINE.write();
+    let (dir, began) = (temporary(), Instant::now());
+    let line = "--brokers 3 --rate 1000 --partitions 1 --duration 4s --warmup 0s --max-in-flight 1 --request-timeout-ms 300 \
+                --topic-config min.insync.replicas=3 --fault kill-leader@1s+2s --quiet";
+    let text = String::from_utf8_lossy(&loadgen(&words(line), &dir).stdout).into_owned();
+    assert!(text.contains("retried: NOT_ENOUGH_REPLICAS"), "{text}");
+    // Once in 10 ms at most, however slow the machine is.
+    let retries = result(&dir)["batches"]["retries"].as_u64().unwrap();
+    assert!(u128::from(retries) <= began.elapsed().as_millis() / 10, "{text}");
 }
 
 #[test]

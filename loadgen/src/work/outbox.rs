@@ -29,6 +29,8 @@ const REQUEST_CHUNK_BYTES: usize = 2 * 1024 * 1024;
 const REQUEST_BYTES: usize = 1024 * 1024;
 /// A lane without its broker tries again after so long; leaders are asked for no more often.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
+/// A partition that was refused is not sent to for so long: an outage is measured as finely, and costs the broker little.
+const REST: Duration = Duration::from_millis(10);
 /// How often who waits for answers looks whether to go on waiting.
 const LOOK: Duration = Duration::from_millis(20);
 /// Errors that a leader also gives for a batch that it has appended, and that the next leader may have.
@@ -103,6 +105,8 @@ pub(super) struct Outbox {
     pub(super) buffered_bytes: Cell<u64>,
     /// Per slot, when it acknowledged last.
     acknowledged_at: Vec<Cell<Nanos>>,
+    /// Per slot, when it may be sent to again.
+    rests_until: Vec<Cell<Nanos>>,
     /// Per slot, if the producer is idempotent.
     unanswered: RefCell<Vec<Unanswered>>,
     refreshing: Cell<bool>,
@@ -136,6 +140,7 @@ impl Outbox {
             }),
             buffered_bytes: Cell::new(0),
             acknowledged_at: vec![Cell::default(); producer.layout.slots()],
+            rests_until: vec![Cell::default(); producer.layout.slots()],
             refreshing: Cell::new(false),
             changed: Notify::default(),
             spare: RefCell::default(),
@@ -307,6 +312,7 @@ impl Outbox {
             }
         }
         batch.attempts += 1;
+        self.rests_until[batch.slot].set(clock::now() + REST);
         self.enqueue(batch);
     }
 
@@ -490,7 +496,7 @@ impl Outbox {
         let mut ready = lane.ready.borrow_mut();
         let (mut batches, mut kept): (Vec<Sealed>, VecDeque<Sealed>) = Default::default();
         let mut slots = Vec::with_capacity(16);
-        let mut bytes = 0;
+        let (mut bytes, now) = (0, clock::now());
         while let Some(batch) = ready.pop_front() {
             if bytes >= REQUEST_BYTES {
                 kept.push_back(batch);
@@ -502,7 +508,8 @@ impl Outbox {
                 let mut all = self.unanswered.borrow_mut();
                 all.get_mut(batch.slot).is_none_or(|sent| sent.admit(batch.first_sequence))
             };
-            if fits && !slots.contains(&batch.slot) && !self.goes_alone(batch.slot) && is_near() {
+            let is_due = fits && now >= self.rests_until[batch.slot].get();
+            if is_due && !slots.contains(&batch.slot) && !self.goes_alone(batch.slot) && is_near() {
                 bytes += batch.bytes.len();
                 slots.push(batch.slot);
                 batches.push(batch);
@@ -553,7 +560,7 @@ impl Outbox {
             }
             let batches = self.take_ready(&lane);
             if batches.is_empty() {
-                self.until_changed_or(clock::now() + RETRY).await;
+                self.until_changed_or(clock::now() + REST).await;
                 continue;
             }
             let socket: Rc<Stream> = {
