@@ -2,6 +2,7 @@
 //! and commit how far they are in the same transaction.
 
 use crate::peer::{Peer, one_record};
+use crate::protocol::Protocol;
 use crate::readers::seen;
 use crate::shared::{IN, OUT, PLAIN, Phase, Shared, TOPICS, WORKERS, is_for_now, name_of, tick};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
@@ -20,15 +21,6 @@ use wire::messages::{
 const TIMEOUT_MS: i32 = 120;
 /// Batches of so few bytes that a worker gets some of them at a time.
 const WORK_BYTES: i32 = 700;
-
-/// How a producer asks for its transactions.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocol {
-    /// Each partition is announced.
-    V1,
-    /// A produce announces its partition, and each transaction has an epoch of its own (KIP-890).
-    V2,
-}
 
 /// Why a producer does not go on.
 enum Ends {

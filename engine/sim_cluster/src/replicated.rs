@@ -15,6 +15,7 @@ use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;
 use crate::controller_node::{self, CONTROLLER, Node, PORT};
 use crate::leaders::{Leaders, address_of};
+use crate::patient::{CLOCK_OFFSET_MS_MAX, write_patiently};
 use crate::shape::{Shape, TopicSettings};
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use crate::short_logs::ShortLog;
@@ -401,7 +402,9 @@ impl Run {
     fn start_clients(&mut self, with_operators: bool) {
         let shared = Rc::clone(&self.shared);
         let (short_logs, commits) = (self.short_logs.clone(), Rc::clone(&self.commits));
-        shared.senders.set(7 + short_logs.len() + usize::from(shared.shape.has_hasty_writer));
+        let Shape { has_hasty_writer, patient, .. } = shared.shape;
+        let more = usize::from(has_hasty_writer) + usize::from(patient.is_some());
+        shared.senders.set(7 + short_logs.len() + more);
         shared.others.set(3);
         let (controllers, has_moves) = (self.controllers.clone(), self.has_moves);
         self.world.start(self.client, move || async move {
@@ -421,8 +424,11 @@ impl Run {
             spawn(read(Rc::clone(&shared), 5, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 6, TOPICS[0].0, TOPICS[0].1));
             spawn(read(Rc::clone(&shared), 7, TOPICS[1].0, TOPICS[1].1));
-            if shared.shape.has_hasty_writer {
+            if has_hasty_writer {
                 spawn(write(Rc::clone(&shared), 11, 1));
+            }
+            if let Some(protocol) = patient {
+                spawn(write_patiently(Rc::clone(&shared), protocol));
             }
             for log in short_logs {
                 spawn(log.write(Rc::clone(&shared)));
@@ -536,7 +542,9 @@ impl Run {
                 self.world.set_link(*machine, other, link);
             }
             _ => {
-                let offset_ms = self.random.below(4 * DAY_MS as u64) as i64 - 2 * DAY_MS;
+                let has_patient = self.shared.shape.patient.is_some();
+                let most_ms = if has_patient { CLOCK_OFFSET_MS_MAX } else { 2 * DAY_MS };
+                let offset_ms = self.random.below(2 * most_ms as u64) as i64 - most_ms;
                 self.world.set_clock(
                     *machine,
                     offset_ms,

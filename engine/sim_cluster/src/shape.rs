@@ -1,6 +1,7 @@
 //! The shape of a replicated run: how fast its clients are, how large their records and the files of logs, and what
 //! else an operator may have set. Troubles find other faults where files roll, are compacted and are deleted.
 
+use crate::protocol::Protocol;
 use runtime::random::Random;
 
 /// Seeds below this have the usual shape: busy clients, tiny records, and one file for each log.
@@ -34,6 +35,8 @@ pub(crate) struct Shape {
     pub(crate) short_logs: Vec<(Kind, TopicSettings)>,
     /// Of the coordinators' topics, where an operator makes them.
     pub(crate) internal: Option<TopicSettings>,
+    /// One more transactional producer, which nobody may refuse for good.
+    pub(crate) patient: Option<Protocol>,
 }
 
 impl Default for Shape {
@@ -45,6 +48,7 @@ impl Default for Shape {
             settings: Vec::new(),
             short_logs: Vec::new(),
             internal: None,
+            patient: None,
         }
     }
 }
@@ -88,6 +92,7 @@ impl Shape {
             settings,
             short_logs,
             internal: in_half().then_some(compacted),
+            patient: in_half().then(|| if in_half() { Protocol::V1 } else { Protocol::V2 }),
         }
     }
 }

@@ -37,7 +37,7 @@ fn keep_send(shared: &Shared, process: u64, name: String, value: u64, offset: Op
     shared.keep(Step { process, operations, end: Some(tick()), ..Step::default() });
 }
 
-fn any_partition(shared: &Shared) -> (&'static str, i32) {
+pub(crate) fn any_partition(shared: &Shared) -> (&'static str, i32) {
     let (topic, partitions, ..) = TOPICS[shared.below(2) as usize];
     (topic, shared.below(partitions as u64) as i32)
 }

@@ -3,7 +3,8 @@
 use crate::assigned::{self, Group};
 use crate::follower::{self, Follower};
 use crate::members::Told;
-use crate::producers::{self, Client, Protocol};
+use crate::producers::{self, Client};
+use crate::protocol::Protocol;
 use crate::shared::{ADDRESS, BROKER, Outcome, Phase, Shared, TOPICS};
 use crate::sharers::{self, Queue};
 use crate::{members, movers, pipelining, readers, sessions, topics, wake_ups};

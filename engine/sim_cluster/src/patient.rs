@@ -1,0 +1,193 @@
+//! A transactional producer that is alone with its id and has all the time it wants. Whatever befalls the brokers, none may
+//! refuse it for good: to an application that is an aborted transaction, or its end.
+
+use crate::leaders::{Leaders, TRANSACTION_KEY};
+use crate::peer::batch_of;
+use crate::protocol::Protocol;
+use crate::shared::{Shared, name_of, tick};
+use crate::visitors::any_partition;
+use model::{ErrorCode, Producer, ProducerId};
+use sim::history::{Operation, Outcome as Ended, Send, Step};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use wire::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, EndTxnRequest,
+    EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
+};
+
+const PROCESS: u64 = 12;
+/// The most that brokers allow.
+const TIMEOUT_MS: i32 = 900_000;
+/// Clocks that differ by more end its transactions: a coordinator reads in the log when one began.
+pub(crate) const CLOCK_OFFSET_MS_MAX: i64 = TIMEOUT_MS as i64 / 4;
+
+type Place = (&'static str, i32);
+
+struct Patient {
+    shared: Rc<Shared>,
+    leaders: Leaders,
+    protocol: Protocol,
+    id: String,
+    producer: Producer,
+    sequences: BTreeMap<Place, i32>,
+    /// A request had no answer. Before KIP-890 it would count for the next transaction of this epoch.
+    may_come_late: bool,
+}
+
+/// Writes transactions until nothing goes wrong any more.
+pub(crate) async fn write_patiently(shared: Rc<Shared>, protocol: Protocol) {
+    let mut patient = Patient {
+        leaders: Leaders::new(&shared),
+        shared: Rc::clone(&shared),
+        protocol,
+        id: String::new(),
+        producer: Producer { id: ProducerId(-1), epoch: -1 },
+        sequences: BTreeMap::new(),
+        may_come_late: false,
+    };
+    // An id for each try: a first request that comes late does fence who has the id.
+    for number in 0.. {
+        patient.id = format!("patient-{number}");
+        if let Some((ErrorCode::None, producer)) = patient.ask_for_epoch().await {
+            patient.producer = producer;
+            break;
+        }
+        shared.rest(20).await;
+    }
+    while shared.is_troubled() {
+        patient.transact().await;
+        shared.keep_pace(10).await;
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}
+
+impl Patient {
+    async fn transact(&mut self) {
+        let mut step =
+            Step { process: PROCESS, transactional: true, start: Some(tick()), ..Step::default() };
+        for _ in 0..=self.shared.below(3) {
+            let place = any_partition(&self.shared);
+            if self.protocol == Protocol::V1 {
+                self.announce(place).await;
+            }
+            step.operations.push(Operation::Send(self.send(place).await));
+        }
+        // Clients give a transaction up by a new epoch, too (KIP-360).
+        let is_dropped = self.shared.one_in(8);
+        let commits = !is_dropped && !self.shared.one_in(5);
+        step.commit = commits.then(tick);
+        if !is_dropped {
+            self.end(commits).await;
+        }
+        if is_dropped || self.may_come_late {
+            self.producer = self.until("asks for an epoch", Self::ask_for_epoch).await;
+            self.sequences.clear();
+            self.may_come_late = false;
+        }
+        step.outcome = if commits { Ended::Committed } else { Ended::Aborted };
+        step.end = Some(tick());
+        self.shared.count(|outcome| {
+            outcome.committed += u64::from(commits);
+            outcome.aborted += u64::from(!commits);
+        });
+        self.shared.keep(step);
+    }
+
+    /// Asks until it is granted.
+    async fn until<T>(
+        &mut self,
+        what: &str,
+        ask: impl AsyncFn(&mut Self) -> Option<(ErrorCode, T)>,
+    ) -> T {
+        loop {
+            self.shared.does(PROCESS, what);
+            match ask(self).await {
+                Some((ErrorCode::None, granted)) => return granted,
+                Some((error, _)) => assert!(
+                    error.is_retriable() || error == ErrorCode::ConcurrentTransactions,
+                    "{:?} of {} {what}, and is refused for good: {error:?}",
+                    self.producer,
+                    self.id
+                ),
+                None => self.may_come_late = true,
+            }
+            self.shared.rest(15).await;
+        }
+    }
+
+    async fn ask_for_epoch(&mut self) -> Option<(ErrorCode, Producer)> {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.id.clone()),
+            transaction_timeout_ms: TIMEOUT_MS,
+            producer_id: Some(self.producer.id.0),
+            producer_epoch: Some(self.producer.epoch),
+        };
+        let peer = self.leaders.coordinator_of(TRANSACTION_KEY, &self.id).await?;
+        let told: InitProducerIdResponse = peer.ask(&request, 4).await?;
+        let producer = Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
+        Some((ErrorCode::from_code(told.error_code), producer))
+    }
+
+    async fn announce(&mut self, (topic, partition): Place) {
+        let joins = AddPartitionsToTxnTopic { name: topic.to_owned(), partitions: vec![partition] };
+        let request = AddPartitionsToTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: self.producer.id.0,
+            producer_epoch: self.producer.epoch,
+            topics: vec![joins],
+            ..Default::default()
+        };
+        let ask = async |me: &mut Self| {
+            let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
+            let told: AddPartitionsToTxnResponse = peer.ask(&request, 3).await?;
+            Some((ErrorCode::from_code(told.results[0].partitions[0].error_code), ()))
+        };
+        self.until(&format!("announces {topic}-{partition}"), ask).await;
+    }
+
+    async fn send(&mut self, place: Place) -> Send {
+        let value = self.shared.next_value();
+        let sequence = self.sequences.entry(place).or_default();
+        let batch = batch_of(&self.shared.bytes_of(value), Some((self.producer, *sequence, true)));
+        *sequence += 1;
+        let version = if self.protocol == Protocol::V2 { 12 } else { 11 };
+        let ask = async |me: &mut Self| {
+            let told = match me.leaders.of(place.0, place.1).await {
+                Some(peer) => peer.produce(version, Some(&me.id), -1, place, &batch).await,
+                None => None,
+            };
+            if told.is_none_or(|(error, _)| error != ErrorCode::None) {
+                me.leaders.forget(place.0, place.1);
+            }
+            told
+        };
+        let partition = name_of(place.0, place.1);
+        let offset = self.until(&format!("sends {value} to {partition}"), ask).await;
+        self.shared.count(|outcome| {
+            outcome.sent += 1;
+            outcome.acknowledged += 1;
+        });
+        Send { partition, value, offset: Some(offset), acknowledged: true, input: None }
+    }
+
+    async fn end(&mut self, committed: bool) {
+        let request = EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: self.producer.id.0,
+            producer_epoch: self.producer.epoch,
+            committed,
+        };
+        let version = if self.protocol == Protocol::V2 { 5 } else { 3 };
+        let ask = async |me: &mut Self| {
+            let peer = me.leaders.coordinator_of(TRANSACTION_KEY, &me.id).await?;
+            let told: EndTxnResponse = peer.ask(&request, version).await?;
+            let next = Producer { id: ProducerId(told.producer_id), epoch: told.producer_epoch };
+            Some((ErrorCode::from_code(told.error_code), next))
+        };
+        let next = self.until(if committed { "commits" } else { "aborts" }, ask).await;
+        if self.protocol == Protocol::V2 {
+            self.producer = next;
+            self.sequences.clear();
+        }
+    }
+}
