@@ -44,6 +44,8 @@ pub struct Defaults {
 pub(crate) struct Heard {
     /// If nothing more is heard, it is gone then.
     pub(crate) until_ms: u64,
+    /// Until then it surely lives: its last heartbeat is half a session old at most, and its connection has not ended.
+    pub(crate) lives_until_ms: u64,
     /// The last record that it has applied.
     pub(crate) metadata_offset: i64,
     /// It stops once all others know of the change before this offset.

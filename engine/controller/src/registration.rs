@@ -104,11 +104,13 @@ impl Controller {
         if asked.cluster_id != cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
+        let heard = self.heard.get(&asked.broker_id);
+        let is_heard = heard.is_some_and(|heard| self.now_ms < heard.lives_until_ms);
         if let Some(known) = self.state.brokers.get(&asked.broker_id)
             && known.incarnation_id != asked.incarnation_id
             && !known.fenced
-            // No two programs have the same directory: this is the one that was killed.
-            && known.log_dirs != asked.log_dirs
+            // With the directories of one that is silent it is that one, started again. Else it is another, or a copy of its disk.
+            && (known.log_dirs != asked.log_dirs || is_heard)
         {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }

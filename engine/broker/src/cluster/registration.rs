@@ -196,7 +196,8 @@ async fn try_to_register(
         ErrorCode::None => Ok(Ok(answer.broker_epoch)),
         ErrorCode::DuplicateBrokerRegistration => {
             let why = format!(
-                "broker {id} is known to live: if another program has node.id={id}, choose another id; if it was this one, \
+                "broker {id} is known to live: if another program has node.id={id}, choose another id (and an empty directory, \
+                 if this one is a copy); if it was this one, \
                  the controllers notice within their broker.session.timeout.ms"
             );
             *taken_since = Some(since);
