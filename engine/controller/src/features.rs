@@ -1,7 +1,7 @@
 //! Levels of features: raised once everybody knows the new one (KIP-584).
 
 use crate::controller::Controller;
-use metadata::features::{FEATURES, METADATA_VERSION};
+use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
 use model::ErrorCode;
 use wire::messages::{
     FeatureUpdate, UpdateFeaturesRequest, UpdateFeaturesResponse, UpdatedFeature,
@@ -53,7 +53,9 @@ impl Controller {
         }
         let before = self.state.features.get(name).copied().unwrap_or(0);
         let may_go_down = asked.allow_downgrade || asked.upgrade_type != UPGRADE;
-        if level < before && (!may_go_down || name == METADATA_VERSION) {
+        if level < before
+            && (!may_go_down || [METADATA_VERSION, KRAFT_VERSION].contains(&name.as_str()))
+        {
             return Some(format!("{name} is at level {before}, and does not go back to {level}"));
         }
         let lacks = |features: &[SupportedFeature]| {

@@ -144,12 +144,19 @@ impl Controller {
         };
         let (leader, is_recovering) = match next {
             Some(leader) => (Some(leader), false),
+            None if election == Election::Unclean => {
+                (any().or_else(|| self.on_new_disk(after)), true)
+            }
             None => (any(), true),
         };
         let Some(leader) = leader else {
             after.leader = NOBODY;
             return;
         };
+        if !self.holds(after, leader) {
+            let place = after.replicas.iter().position(|id| *id == leader);
+            after.directories[place.expect("a replica leads")] = UNASSIGNED;
+        }
         after.leader = leader;
         after.isr = vec![leader];
         if is_recovering {
@@ -159,6 +166,13 @@ impl Controller {
             eligible.retain(|id| *id != leader);
         }
         after.last_known_elr = None;
+    }
+
+    /// A replica whose broker lives without the directory that had it: it begins empty. Nobody but an operator knows that the
+    /// old disk will not come back.
+    fn on_new_disk(&self, partition: &PartitionRecord) -> Option<i32> {
+        let mut all = partition.replicas.iter().zip(&partition.directories);
+        all.find(|(id, directory)| self.is_active(**id) && **directory != LOST).map(|(id, _)| *id)
     }
 
     /// Whether a broker can lead a partition now.

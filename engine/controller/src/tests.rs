@@ -226,10 +226,62 @@ fn who_may_have_lost_something_leads_only_if_nobody_else_can() {
 }
 
 #[test]
+fn a_copy_of_a_disk_does_not_take_the_place_of_a_broker_that_is_heard() {
+    let mut all = Cluster::new(3);
+    let (copy, before) = (registration(1, 2, -1), all.now());
+    for _ in 0..10 {
+        all.0.now_ms += SESSION_MS / 2 - 1;
+        let refused = all.0.register(&copy, CLUSTER).error_code;
+        assert_eq!(refused, ErrorCode::DuplicateBrokerRegistration.code());
+        all.beat(1, |_| {});
+    }
+    assert_eq!(all.now(), before);
+    // Who was killed is not waited for.
+    all.0.lose(1, all.epoch(1));
+    assert_eq!(all.0.register(&copy, CLUSTER).error_code, 0);
+}
+
+#[test]
+fn an_operator_has_a_new_disk_lead_if_no_old_one_can() {
+    let elected = |old_one: Option<i32>| {
+        let mut all = Cluster::new(3);
+        [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+        all.start_with_another_directory(1, -1);
+        old_one.into_iter().for_each(|id| all.start(id, 2, -1));
+        assert_eq!(all.now().0, -1);
+        all.0.elect_leaders(&ElectLeadersRequest {
+            election_type: 1,
+            topic_partitions: None,
+            ..Default::default()
+        });
+        assert!(all.0.may_lead(all.partition(), all.now().0));
+        (all.now().0, all.partition().leader_recovery_state)
+    };
+    assert_eq!(elected(None), (1, RECOVERING));
+    assert_eq!(elected(Some(3)), (3, RECOVERING));
+}
+
+#[test]
+fn the_levels_that_logs_are_written_in_do_not_go_back() {
+    let mut all = Cluster::new(3);
+    let mut set = |feature: &str, max_version_level| {
+        let feature = feature.to_owned();
+        let update =
+            FeatureUpdate { feature, max_version_level, upgrade_type: 2, ..Default::default() };
+        let asked = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+        all.0.update_features(&asked, &[1]).error_message.unwrap_or_default()
+    };
+    assert_eq!((set("kraft.version", 1), set("group.version", 0)), Default::default());
+    assert!(set("kraft.version", 0).contains("does not go back"));
+    assert!(set("metadata.version", 17).contains("does not go back"));
+}
+
+#[test]
 fn a_restart_ends_what_was_led_before_it() {
     let mut all = Cluster::new(3);
     let before = all.partition().leader_epoch;
-    // Killed, and back before anybody noticed.
+    // Its power was cut, and it is back before its session has ended.
+    all.0.now_ms += SESSION_MS / 2;
     let answer = all.0.register(&registration(1, 2, -1), CLUSTER);
     assert_eq!(answer.error_code, 0);
     assert_eq!(all.now(), (2, vec![2, 3], vec![]));
