@@ -1,6 +1,7 @@
 //! A cluster as a client sees it: brokers, leaders, coordinators, and a connection to each that is
 //! asked for something.
 
+use crate::connection::CLOSED;
 use crate::connection::Connection;
 use crate::settings::Settings;
 use model::ErrorCode;
@@ -43,6 +44,17 @@ pub struct Cluster {
     connections: BTreeMap<String, Connection>,
     nodes: Vec<Node>,
     controller: i32,
+}
+
+/// Why a request failed that was for the controllers. The protocol has no error for a broker that reaches none.
+fn of_controllers(why: String) -> String {
+    if !why.ends_with(CLOSED) {
+        return why;
+    }
+    format!(
+        "{why}, as it does if no controller answers it: start a majority of the controllers; if they are Weir's and gone \
+         for good, see `weir decide-alone --help`"
+    )
 }
 
 impl Cluster {
@@ -133,9 +145,17 @@ impl Cluster {
         request: &Q,
     ) -> Result<A, String> {
         match self.nodes.iter().find(|node| node.id == self.controller).cloned() {
-            Some(node) => self.ask_at(&node.address, request).await,
-            None => self.ask(request).await,
+            Some(node) => self.ask_at(&node.address, request).await.map_err(of_controllers),
+            None => self.ask_through(request).await,
         }
+    }
+
+    /// Asks any broker what it hands on to the controllers.
+    ///
+    /// # Errors
+    /// As `Connection::ask`.
+    pub async fn ask_through<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+        self.ask(request).await.map_err(of_controllers)
     }
 
     /// Whether the broker asked last speaks an API at all.

@@ -20,6 +20,8 @@ use wire::messages::{
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
+pub(crate) const CLOSED: &str = "the broker closed the connection";
+
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The last version in which offsets are of topics by name, and not by id.
 const OFFSETS_BY_NAME: i16 = 9;
@@ -268,7 +270,7 @@ pub async fn receive_frame(
         }
         buffer.make_room(wanted.unwrap_or(0), pool);
         match socket.receive(buffer, wanted.unwrap_or(0)).await {
-            Ok(0) => return Err("the broker closed the connection".to_owned()),
+            Ok(0) => return Err(CLOSED.to_owned()),
             Ok(_) => {}
             Err(error) => return Err(said(&error)),
         }

@@ -53,8 +53,8 @@ fn serve_command() -> Command {
             ),
     );
     serve = serve.arg(
-        Arg::new("join").long("join").value_name("HOST:PORT").conflicts_with(SERVERS).help(
-            "Join the cluster of the controller that listens there, with a --node.id that nobody has: as a broker, or \
+        Arg::new("join").long("join").value_name("HOST:PORT[,...]").conflicts_with(SERVERS).help(
+            "Join the cluster of the controllers that listen there (name all: a start needs one of them), with a --node.id that nobody has: as a broker, or \
              with --process.roles broker,controller also as a controller that asks for a vote",
         ),
     );

@@ -401,6 +401,99 @@ fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
 }
 
 #[test]
+fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    let mut leader = cluster.with_topic_on(&[3], "1");
+    let address = format!("127.0.0.1:{}", cluster.brokers[2]);
+    let by_setting = ["config", "set", "topic", "t", "unclean.leader.election.enable=true"];
+    for gives_up in [&["cluster", "elect-leaders", "--unclean", "t"][..], &by_setting] {
+        write_until(&mut leader, ErrorCode::None, &[3]);
+        cluster.until_done(&["restart-check", "3"]);
+        cluster.kill_one(2);
+        std::fs::remove_dir_all(cluster.dir.path().join("2")).unwrap();
+        cluster.nodes[2] = cluster.start_one(2);
+        let rows = |what: &[&str]| -> Vec<Value> {
+            serde_json::from_str(&cluster.does(&[what, &["--format", "json"]].concat()).1)
+                .unwrap_or_default()
+        };
+        cluster.until(|_| (rows(&["partitions", "--offline"]).len() == 1).then_some(()));
+        cluster
+            .until(|_| rows(&["brokers"]).get(2).filter(|row| row["state"] == "serves").map(drop));
+        assert_eq!(rows(&["partitions", "--offline"]).len(), 1, "nobody has given them up");
+        cluster.until(|_| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+            command
+                .args(gives_up)
+                .args(["-b", &address])
+                .output()
+                .ok()
+                .filter(|ran| ran.status.success())
+        });
+        leader = Client::connect(&address).patient();
+        let first =
+            cluster.until(|_| leader.produce("t", -1, &batch(1, 100)).filter(|told| told.0 == 0));
+        assert_eq!(first, (0, 0));
+    }
+}
+
+#[test]
+fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    cluster.until_voters_are(&[1, 2, 3]);
+    let mut leader = cluster.with_topic_on(&[3], "1");
+    write_until(&mut leader, ErrorCode::None, &[3]);
+    (0..100).for_each(|_| assert_eq!(leader.produce("t", -1, &batch(50, 1000)).unwrap().0, 0));
+    let address = format!("127.0.0.1:{}", cluster.brokers[2]);
+    let admin = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+        command.args(arguments).args(["-b", &address]).stdout(Stdio::piped()).stderr(Stdio::null());
+        command
+    };
+    let says =
+        |arguments: &[&str]| String::from_utf8(admin(arguments).output().unwrap().stdout).unwrap();
+    let is_throttled =
+        || says(&["config", "describe", "topic", "t"]).contains("throttled.replicas");
+    let drain = ["cluster", "balance", "--without", "3", "--execute", "--throttle", "1000"];
+    cluster.until_done(&drain[1..4]);
+    let mut first = admin(&drain).spawn().unwrap();
+    cluster.until(|_| says(&drain[..4]).contains("1 partitions are on their way").then_some(()));
+    let _ = (first.kill(), first.wait());
+    assert!(is_throttled());
+    let second = admin(&drain).spawn().unwrap();
+    for broker in ["1", "2", "3"] {
+        let rates =
+            ["leader", "follower"].map(|of| format!("{of}.replication.throttled.rate=100000000"));
+        says(&["config", "set", "broker", broker, &rates[0], &rates[1]]);
+    }
+    let ran = second.wait_with_output().unwrap();
+    let said = String::from_utf8(ran.stdout).unwrap();
+    assert!(ran.status.success() && said.contains("broker 3: 0 replicas"), "{said}");
+    cluster.until(|_| (!is_throttled()).then_some(()));
+    // Its moves have ended without it.
+    says(&["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"]);
+    assert!(is_throttled() && admin(&drain).status().unwrap().success());
+    cluster.until(|_| (!is_throttled()).then_some(()));
+}
+
+#[test]
+fn without_a_majority_a_broker_still_says_what_it_knows_and_what_to_do() {
+    let mut cluster = Cluster::new();
+    cluster.start();
+    cluster.until(|client| made(client, "t", 1));
+    cluster.until_done(&["restart-check", "1"]);
+    [1, 2].into_iter().for_each(|which| cluster.kill_one(which));
+    cluster.until(|_| {
+        let (is_done, said) = cluster.does(&["describe"]);
+        let tells_all = ["none answers", "partitions without leader", "decide-alone"]
+            .iter()
+            .all(|part| said.contains(part));
+        (!is_done && tells_all).then_some(())
+    });
+}
+
+#[test]
 fn a_node_may_be_restarted_once_the_others_have_all() {
     let mut cluster = Cluster::new();
     cluster.start();
@@ -682,6 +775,19 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
         (fetch_all(&mut Client::connect(&shadow).patient(), 0, 0).0 == written).then_some(())
     });
     write_until(&mut leader, ErrorCode::None, &[1, 2]);
+    // Nobody waits for one that a move has given a copy.
+    let plan = cluster.dir.path().join("plan.json");
+    for replicas in ["[1,2]", "[1,2,3]"] {
+        let one = format!(r#"{{"topic":"t","partition":0,"replicas":{replicas}}}"#);
+        std::fs::write(&plan, format!(r#"{{"version":1,"partitions":[{one}]}}"#)).unwrap();
+        cluster.until_done(&["reassign", "execute", plan.to_str().unwrap()]);
+    }
+    cluster.until(|_| {
+        (cluster.may_restart(&["2", "--format", "json"]).1.trim() == "[]").then_some(())
+    });
+    cluster.until_done(&["balance"]);
+    let (is_done, said) = cluster.does(&["balance", "--without", "3", "--execute"]);
+    assert!(!is_done && said.contains("broker 3 has 1 replicas still"), "{said}");
     cluster.signal(2, "TERM");
     assert!(cluster.nodes[2].wait().unwrap().success());
     cluster.settings = &[];
@@ -752,6 +858,17 @@ fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
     join(ours.brokers[0], 3).until_it_says("is no controller");
     join(ours.controllers[0], 1).until_it_says("choose another id");
     let joined = join(ours.controllers[0], 2).until_it_says(" serves 127");
+    let (from, copy) = (ours.dir.path().join("joins-2"), ours.dir.path().join("copy"));
+    // Files come and go meanwhile.
+    Command::new("cp").arg("-a").args([&from, &copy]).status().unwrap();
+    let (to, data) = (
+        format!("--join=127.0.0.1:{}", ours.controllers[0]),
+        format!("--log.dirs={}", copy.display()),
+    );
+    Heard::start(&[&to, &data, "--node.id=2", "--listeners=127.0.0.1:0", "--weir.shards=1"])
+        .until_it_says("if this one is a copy");
+    let strange = format!("127.0.0.1:{}", other.controllers[0]);
+    assert!(ours.does(&["add-controller", &strange]).1.contains("is of cluster"));
     let forget = UnregisterBrokerRequest { broker_id: 2 };
     let told: UnregisterBrokerResponse = ours.until(|client| Some(client.ask(&forget, 0)));
     assert_eq!(told.error_code, 0);

@@ -1,7 +1,7 @@
 //! Has every broker that serves take its part of all partitions, or has some give up theirs.
 
 use super::known::{all_partitions, quorum, registered, tell};
-use super::{elections, reassign};
+use super::{elections, reassign, throttle};
 use crate::admin::view::print;
 use clap::Args;
 use client::Cluster;
@@ -25,13 +25,18 @@ pub(crate) struct Balance {
 }
 
 /// The brokers that are to have all.
-fn takers(brokers: &[DescribeClusterBroker], without: &[i32]) -> Result<Vec<i32>, String> {
+fn takers(
+    brokers: &[DescribeClusterBroker],
+    without: &[i32],
+    shadows: &[i32],
+) -> Result<Vec<i32>, String> {
     if let Some(id) = without.iter().find(|id| brokers.iter().all(|one| one.broker_id != **id)) {
         return Err(format!("there is no broker {id}"));
     }
     // Who is only restarted would have to copy all that it has.
-    let is_missed =
-        |one: &&DescribeClusterBroker| one.is_fenced && !without.contains(&one.broker_id);
+    let is_missed = |one: &&DescribeClusterBroker| {
+        one.is_fenced && !without.contains(&one.broker_id) && !shadows.contains(&one.broker_id)
+    };
     if let Some(away) = brokers.iter().find(is_missed) {
         let id = away.broker_id;
         return Err(format!("broker {id} is away: start it, or empty it with --without {id}"));
@@ -49,23 +54,52 @@ async fn counts(cluster: &mut Cluster) -> Result<BTreeMap<i32, usize>, String> {
     Ok(counts)
 }
 
+/// Brokers that are fenced and have nothing but what they were to copy.
+async fn shadows(
+    cluster: &mut Cluster,
+    brokers: &[DescribeClusterBroker],
+) -> Result<Vec<i32>, String> {
+    let copied = reassign::to_shadows(cluster, brokers).await?;
+    let copies = |id: i32| copied.values().filter(|shadows| shadows.contains(&id)).count();
+    let all = counts(cluster).await?.into_iter();
+    Ok(all.filter(|(id, count)| copies(*id) == *count).map(|(id, _)| id).collect())
+}
+
 pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), String> {
     let (_, brokers) = registered(cluster).await?;
-    let ids = takers(&brokers, &asked.without)?;
+    let ids = takers(&brokers, &asked.without, &shadows(cluster, &brokers).await?)?;
     let plan = reassign::work_out(cluster, &ids, Vec::new(), asked.replication_factor).await?;
     if !asked.execute {
-        let what = if plan.is_empty() { "nothing is to be done" } else { "--execute does it" };
-        print(&format!("{what}\n"));
+        print(&match reassign::under_way(cluster, &brokers).await?.len() {
+            _ if !plan.is_empty() => "--execute does it\n".to_owned(),
+            0 => "nothing is to be done\n".to_owned(),
+            moving => format!("{moving} partitions are on their way: --execute waits for them\n"),
+        });
         return Ok(());
     }
+    // A run that was interrupted has left moves, and their throttle.
+    let mut moves = reassign::under_way(cluster, &brokers).await?;
+    moves.retain(|one| {
+        plan.iter().all(|new| (&new.topic, new.partition) != (&one.topic, one.partition))
+    });
     if !plan.is_empty() {
         reassign::execute(cluster, &plan, None, asked.throttle).await?;
-        reassign::until_done(cluster, &plan).await?;
+    }
+    moves.extend(plan);
+    if !moves.is_empty() {
+        reassign::until_done(cluster, &moves).await?;
         elections::elect(cluster, Vec::new(), false).await?;
     }
+    let throttled = throttle::of_plans(cluster).await?;
+    reassign::end_throttle(cluster, throttled.iter()).await?;
     let counts = counts(cluster).await?;
     for broker in brokers.iter().map(|one| one.broker_id) {
         print(&format!("broker {broker}: {} replicas\n", counts.get(&broker).unwrap_or(&0)));
+    }
+    if let Some((id, left)) = counts.iter().find(|(id, _)| asked.without.contains(id)) {
+        return Err(format!(
+            "broker {id} has {left} replicas still, and may not go: see `weir cluster reassign verify`, and run this again"
+        ));
     }
     let voters = quorum(cluster).await?.map_or(Vec::new(), |quorum| quorum.current_voters);
     for id in asked.without.iter().filter(|id| voters.iter().any(|one| one.replica_id == **id)) {

@@ -1,6 +1,6 @@
 //! The controllers of a cluster: who votes, and how far each is; a vote given and taken (KIP-853).
 
-use super::known::{TIMEOUT_MS, tell};
+use super::known::{TIMEOUT_MS, now_ms, registered, tell};
 use crate::admin::failures::refused;
 use crate::admin::view::{Format, View, print};
 use client::Cluster;
@@ -19,7 +19,7 @@ async fn known(
     cluster: &mut Cluster,
 ) -> Result<(DescribedQuorumPartition, Vec<QuorumNode>), String> {
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.ask(&request).await?;
+    let told: DescribeQuorumResponse = cluster.ask_through(&request).await?;
     let quorum = told.metadata().cloned().unwrap_or_default();
     match quorum.error_code {
         0 => Ok((quorum, told.nodes)),
@@ -34,15 +34,19 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         node.and_then(|node| node.listeners.first()).map(|at| format!("{}:{}", at.host, at.port))
     };
     let end = quorum.current_voters.iter().map(|one| one.log_end_offset).max().unwrap_or_default();
-    let mut view = View::new(&["CONTROLLER", "ADDRESS", "ROLE", "BEHIND", "DIRECTORY"]);
+    let mut view =
+        View::new(&["CONTROLLER", "ADDRESS", "ROLE", "BEHIND", "SILENT_MS", "DIRECTORY"]);
     let mut row = |one: &QuorumReplica, role: &str| {
         let behind = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
+        let heard_ms = one.last_fetch_timestamp.max(one.last_caught_up_timestamp);
+        let silent_ms = (heard_ms >= 0).then(|| (now_ms(&quorum) - heard_ms).max(0));
         let directory = Some(one.replica_directory_id).filter(|id| *id != TopicId::ZERO);
         view.row(vec![
             json!(one.replica_id),
             json!(address(one.replica_id)),
             json!(role),
             json!(behind),
+            json!(silent_ms),
             directory.map_or(Value::Null, |id| json!(id.to_string())),
         ]);
     };
@@ -65,6 +69,15 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     if told.error_code != 0 {
         return Err(format!(
             "{address} is no controller: give the address of its listener for controllers (controller.listener.names)"
+        ));
+    }
+    let (own, _) = registered(cluster).await?;
+    // One that has not found its cluster yet names none.
+    if !told.cluster_id.is_empty() && told.cluster_id != own {
+        return Err(format!(
+            "the controller at {address} is of cluster {}, not of {own}: start it with an empty directory, and with controllers of \
+             this cluster in controller.quorum.bootstrap.servers",
+            told.cluster_id
         ));
     }
     let request = DescribeQuorumRequest::of_metadata();

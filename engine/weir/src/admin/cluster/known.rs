@@ -83,6 +83,11 @@ pub(super) async fn quorum(
         return Ok(None);
     }
     let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.ask(&request).await?;
+    let told: DescribeQuorumResponse = cluster.ask_through(&request).await?;
     Ok(told.metadata().filter(|partition| partition.error_code == 0).cloned())
+}
+
+/// The time of the active controller, which has all of its own log; negative: it does not say.
+pub(super) fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
+    quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
 }

@@ -140,7 +140,11 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     tell("cluster id", json!(id));
     tell("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
     tell("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
-    if let Some(quorum) = quorum(cluster).await? {
+    let controllers = quorum(cluster).await;
+    if controllers.is_err() {
+        tell("active controller", json!("none answers: all else is what a broker heard last"));
+    }
+    if let Ok(Some(quorum)) = &controllers {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
         tell("active controller", json!(quorum.leader_id));
         tell("controllers", json!(voters));
@@ -155,7 +159,7 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     };
     tell("partitions not led by their first replica", json!(count(&is_elsewhere)));
     view.show(format);
-    Ok(())
+    controllers.map(drop)
 }
 
 async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use wire::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, DescribeClusterBroker,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ReassignablePartition,
     ReassignableTopic,
 };
@@ -167,11 +167,8 @@ pub(super) async fn work_out(
     let all = all_partitions(cluster, topics).await?;
     let moving = ongoing(cluster).await?;
     // A shadow is no copy that counts, and its move stays open: its partitions stay as they are.
-    let is_fenced = |id: &i32| known.iter().any(|one| one.broker_id == *id && one.is_fenced);
     let (waiting, all): (Vec<_>, Vec<_>) = all.iter().partition(|(id, _)| {
-        moving
-            .get(*id)
-            .is_some_and(|[_, coming, going]| going.is_empty() && coming.iter().any(is_fenced))
+        moving.get(*id).is_some_and(|one| !shadows_of(one, &known).is_empty())
     });
     if !waiting.is_empty() {
         tell(&format!(
@@ -323,6 +320,38 @@ async fn ongoing(cluster: &mut Cluster) -> Result<BTreeMap<Partition, [Vec<i32>;
     Ok(found)
 }
 
+/// The brokers to which a move only adds a copy, and which are fenced: shadows, as far as anybody can tell.
+fn shadows_of([_, coming, going]: &[Vec<i32>; 3], brokers: &[DescribeClusterBroker]) -> Vec<i32> {
+    let is_fenced = |id: &&i32| brokers.iter().any(|one| one.broker_id == **id && one.is_fenced);
+    coming.iter().filter(|id| going.is_empty() && is_fenced(id)).copied().collect()
+}
+
+/// The partitions that shadows copy, each with its shadows.
+pub(super) async fn to_shadows(
+    cluster: &mut Cluster,
+    brokers: &[DescribeClusterBroker],
+) -> Result<BTreeMap<Partition, Vec<i32>>, String> {
+    if brokers.iter().all(|one| !one.is_fenced) {
+        return Ok(BTreeMap::new());
+    }
+    let all = ongoing(cluster).await?.into_iter().map(|(id, one)| (id, shadows_of(&one, brokers)));
+    Ok(all.filter(|(_, shadows)| !shadows.is_empty()).collect())
+}
+
+/// Where the moves that were begun before will end. Those to a shadow never do.
+pub(super) async fn under_way(
+    cluster: &mut Cluster,
+    brokers: &[DescribeClusterBroker],
+) -> Result<Vec<Placed>, String> {
+    let all = ongoing(cluster).await?.into_iter();
+    let placed = |((topic, partition), [replicas, _, going]): (Partition, [Vec<i32>; 3])| Placed {
+        topic,
+        partition,
+        replicas: without(&replicas, &going),
+    };
+    Ok(all.filter(|(_, one)| shadows_of(one, brokers).is_empty()).map(placed).collect())
+}
+
 /// Those of the moves that a plan is about; without one, all.
 fn of_plan<T>(moving: &BTreeMap<Partition, T>, plan: Option<&[Placed]>) -> Vec<Partition> {
     let Some(plan) = plan else { return moving.keys().cloned().collect() };
@@ -331,7 +360,7 @@ fn of_plan<T>(moving: &BTreeMap<Partition, T>, plan: Option<&[Placed]>) -> Vec<P
 }
 
 /// Ends the throttle of these topics, but for those of which something is still on its way.
-async fn end_throttle<'t>(
+pub(super) async fn end_throttle<'t>(
     cluster: &mut Cluster,
     topics: impl Iterator<Item = &'t String>,
 ) -> Result<(), String> {

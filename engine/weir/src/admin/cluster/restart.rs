@@ -1,6 +1,7 @@
 //! Whether a node may be restarted without anybody but itself being missed.
 
-use super::known::{all_partitions, in_sync_min, lacks, needed, quorum, registered, tell};
+use super::known::{all_partitions, in_sync_min, lacks, needed, now_ms, quorum, registered, tell};
+use super::reassign;
 use crate::admin::offsets::Partition;
 use crate::admin::view::{Format, View, print};
 use client::Cluster;
@@ -39,11 +40,6 @@ fn partitions_at_risk(node: i32, all: &BTreeMap<Partition, MetadataPartition>) -
 fn is_missed(node: i32, quorum: &DescribedQuorumPartition) -> bool {
     let voters = &quorum.current_voters;
     voters.len() < 3 && voters.iter().any(|one| one.replica_id == node)
-}
-
-/// The time of the active controller, which has all of its own log; negative: it does not say.
-fn now_ms(quorum: &DescribedQuorumPartition) -> i64 {
-    quorum.current_voters.iter().map(|one| one.last_caught_up_timestamp).max().unwrap_or(-1)
 }
 
 /// Why the other controllers would be no majority. Only those count that were heard since the `first` look: one that went a
@@ -134,6 +130,12 @@ async fn tell_interrupted(
     Ok(())
 }
 
+fn show(reasons: &Reasons, format: Format) {
+    let mut view = View::new(&["WHAT", "WHY"]);
+    reasons.iter().for_each(|(what, why)| view.row(vec![json!(what), json!(why)]));
+    view.show(format);
+}
+
 /// Says whether a node may go, or waits until it may.
 ///
 /// # Errors
@@ -148,7 +150,8 @@ pub(super) async fn check(
     loop {
         let (_, brokers) = registered(cluster).await?;
         let controllers = quorum(cluster).await?;
-        let voters = controllers.iter().flat_map(|quorum| &quorum.current_voters);
+        let voters =
+            controllers.iter().flat_map(|all| all.current_voters.iter().chain(&all.observers));
         let is_known = brokers.iter().map(|broker| broker.broker_id);
         let is_unseen = controllers.is_none() && cluster.speaks(ApiKey::DescribeQuorum).await?;
         if !is_unseen && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
@@ -168,7 +171,11 @@ pub(super) async fn check(
             }
             None => Vec::new(),
         };
-        let all = all_partitions(cluster, Vec::new()).await?;
+        let mut all = all_partitions(cluster, Vec::new()).await?;
+        // A shadow is never in sync, and was never counted on.
+        for (id, shadows) in reassign::to_shadows(cluster, &brokers).await? {
+            all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
+        }
         let reasons = [partitions_at_risk(node, &all), of_controllers].concat();
         if reasons.is_empty() {
             tell_interrupted(cluster, node, &all).await?;
@@ -177,13 +184,14 @@ pub(super) async fn check(
                     "the controllers are no majority until it is back: nothing of the cluster changes meanwhile",
                 );
             }
-            print(&format!("node {node} may be restarted\n"));
+            match format {
+                Format::Table => print(&format!("node {node} may be restarted\n")),
+                Format::Json => show(&reasons, format),
+            }
             return Ok(());
         }
         if !wait {
-            let mut view = View::new(&["WHAT", "WHY"]);
-            reasons.iter().for_each(|(what, why)| view.row(vec![json!(what), json!(why)]));
-            view.show(format);
+            show(&reasons, format);
             return Err(format!("node {node} may not be restarted now: {} reasons", reasons.len()));
         }
         if reasons.len() < told {

@@ -66,6 +66,19 @@ async fn live(cluster: &mut Cluster) -> Result<BTreeSet<i32>, String> {
     Ok(brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
 
+/// The topics of which single replicas are held back, as a plan has them be. `*` is somebody's own wish.
+///
+/// # Errors
+/// The cluster's.
+pub(super) async fn of_plans(cluster: &mut Cluster) -> Result<Vec<String>, String> {
+    let all = all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic);
+    let lists = config::of_topics(cluster, all.collect(), REPLICAS[1]).await?.into_iter();
+    Ok(lists
+        .filter(|(_, list)| !["", "*"].contains(&list.trim()))
+        .map(|(topic, _)| topic)
+        .collect())
+}
+
 /// Nothing of these topics is held back any more, and brokers have no rate once that holds for none.
 ///
 /// # Errors
