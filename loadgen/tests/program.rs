@@ -584,6 +584,37 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
 }
 
 #[test]
+fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() {
+    let _machine = MACHINE.write();
+    let broker = OwnBroker::start();
+    let run = |line: &str, command: &str| {
+        let (dir, fault) = (temporary(), format!("--fault=exec@1s={command}"));
+        let line = format!(
+            "--bootstrap-server {} --partitions 1 --warmup 500ms --duration 3s --quiet {line}",
+            broker.address
+        );
+        let output = loadgen(&[&words(&line)[..], &[&fault]].concat(), &dir);
+        (result(&dir), String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let outage_ms = |json: &serde_json::Value| json["objectives"][0]["found"].as_f64().unwrap();
+    let (json, text) = run("--rate 2 --assert outage.max<=200ms", "true");
+    assert!(
+        outage_ms(&json) <= json["latency"]["produce"]["max_ms"].as_f64().unwrap() * 1.01,
+        "{text}"
+    );
+    // Each batch is given up at once, to the end.
+    let line = "--rate 300 --delivery-timeout-ms 0 --drain-timeout 1s --assert outage.max<=60s";
+    let (json, text) = run(line, &format!("kill -9 {}", broker.child.id()));
+    assert!(
+        outage_ms(&json) > 1_000.0 && text.contains("no acknowledgement for at least"),
+        "{text}"
+    );
+    assert_eq!(json["objectives"][0]["outcome"], "INCONCLUSIVE", "{text}");
+    assert!(json["verification"]["pauses"]["longest_ms"].as_f64().unwrap() > 1_000.0, "{text}");
+    assert!(text.contains("no broker told anything"), "{text}");
+}
+
+#[test]
 fn an_outage_of_some_partitions_shows_while_others_go_on() {
     let _machine = MACHINE.write();
     let dir = temporary();

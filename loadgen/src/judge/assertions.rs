@@ -129,7 +129,9 @@ impl Assertion {
     }
 
     pub(crate) fn needs_acks(&self) -> bool {
-        ["produce.", "ack.", "service."].iter().any(|start| self.metric.starts_with(start))
+        ["produce.", "ack.", "service.", "outage."]
+            .iter()
+            .any(|start| self.metric.starts_with(start))
     }
 
     /// The value that is judged; `None` if the run was too short, or did not see it.
@@ -151,7 +153,7 @@ impl Assertion {
         let groups = &result.lag.groups;
         let verified = &result.verification;
         let over_groups = |of: fn(&crate::judge::result::GroupLag) -> f64| {
-            groups.iter().map(of).reduce(f64::max).filter(|_| result.lag.samples > 0)
+            groups.iter().map(of).reduce(f64::max).filter(|_| result.lag.samples_measured > 0)
         };
         let known = |count: u64| verified.complete.then_some(count as f64);
         match self.metric.as_str() {
@@ -173,6 +175,7 @@ impl Assertion {
             "lost" => known(verified.lost),
             "duplicated" => known(verified.duplicated),
             "out-of-order" => known(verified.out_of_order),
+            "outage.max" if result.faults.is_empty() => None,
             "outage.max" => Some(
                 result
                     .faults
@@ -206,7 +209,11 @@ impl Assertion {
             Comparison::Equal => (found - self.wanted).abs() < 1e-9,
         });
         // What did not end is at least so long: an upper bound on it cannot be shown to hold.
+        let is_open =
+            self.metric == "outage.max" && result.faults.iter().any(|one| one.outage_is_open);
+        let is_bound = !matches!(self.comparison, Comparison::AtLeast | Comparison::Above);
         let outcome = match kept {
+            Some(true) if is_open && is_bound => "INCONCLUSIVE",
             Some(true) => "PASS",
             Some(false) if self.own_delay_decides(found.unwrap_or(0.0), result) => "INCONCLUSIVE",
             Some(false) => "FAIL",

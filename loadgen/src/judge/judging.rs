@@ -1,6 +1,7 @@
 //! From what the workers found to the result: counts that add up, and whether the run counts.
 
 use crate::ending::Ending;
+use crate::judge::outages;
 use crate::judge::result::{
     AgentClock, Anomaly, BacklogFound, Batches, ClusterFound, CopiesFound, Environment, FORMAT,
     FORMAT_VERSION, FaultFound, Lag, Latencies, LatencyFound, Pauses, ProcessUsed, Resources,
@@ -14,7 +15,7 @@ use crate::run::target::Target;
 use crate::work::consumer::ConsumerOutcome;
 use crate::work::histogram::Latency;
 use crate::work::layout::Layout;
-use crate::work::producer::{OUTAGE_MIN_S, ProducerOutcome, SlotNumbers};
+use crate::work::producer::{ProducerOutcome, SlotNumbers};
 use crate::work::progress::Window;
 use crate::work::reread::Kept;
 use crate::work::verifier::{Seen, Span, joined, length, shared};
@@ -26,8 +27,8 @@ const ACHIEVED_MIN: f64 = 0.99;
 const STOLEN_MAX: f64 = 0.02;
 /// Below this measured time the edges weigh too much: what was acknowledged at all counts then.
 const SHORT_S: f64 = 2.0;
-/// A fault's outage is over once acknowledgements are at this share of the plan again.
-const RECOVERED: f64 = 0.95;
+/// A fault that begins so much behind its time is told of.
+const FAULT_LATE_S: f64 = 0.25;
 /// The generator's own p99 delay, as a share of the produce p99: from the first on it is told, from the second on nothing
 /// can be said of the cluster.
 const OWN_DELAY_TOLD: f64 = 0.1;
@@ -148,7 +149,7 @@ fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         pauses_ns: Vec::new(),
     };
     for part in parts {
-        if part.consumed_in_window > 0 {
+        if part.consumed_in_window > 0 || part.pause_ns > 0 {
             all.pauses_ns.push(part.pause_ns);
         }
         all.e2e.add(&part.e2e);
@@ -303,50 +304,17 @@ fn verify(found: &Found<'_>, consumed: &mut Consumed) -> Verification {
     verification
 }
 
-/// The longest time without an acknowledgement after a fault, of any one partition or of all, and when the rate was back. What comes after the measured
-/// time is no outage: nothing is sent any more.
+/// The longest time without an acknowledgement after each fault, of any one partition, and when the rate was back.
 fn outages(found: &mut Found<'_>) {
+    let stalls = found.produced.iter().flat_map(|producer| &producer.stalls);
+    outages::charge(&mut found.faults, &stalls.copied().collect::<Vec<_>>());
+    let Some(plan) = found.args.plan() else { return };
     let end = found.window.seconds();
-    let points: Vec<(f64, u64)> =
+    let acked: Vec<(f64, u64)> =
         found.monitor.acked_at.iter().copied().filter(|(at, _)| *at <= end).collect();
-    let plan = found.args.plan();
-    let mut faults = std::mem::take(&mut found.faults);
-    let begins: Vec<f64> = faults.iter().map(|fault| fault.began_s).collect();
-    for (at, fault) in faults.iter_mut().enumerate() {
-        let until = begins.get(at + 1).copied().unwrap_or(end);
-        let mut longest: Option<(f64, f64)> = None;
-        let mut still_since = None;
-        for pair in points.windows(2) {
-            let (from, to) = (pair[0], pair[1]);
-            if to.0 < fault.began_s || from.0 > until {
-                continue;
-            }
-            if to.1 > from.1 {
-                still_since = None;
-                continue;
-            }
-            let since = *still_since.get_or_insert(from.0);
-            if longest.is_none_or(|(a, b)| to.0 - since > b - a) {
-                longest = Some((since, to.0));
-            }
-        }
-        let stalls = found.produced.iter().flat_map(|producer| &producer.stalls_s);
-        let stalls = stalls.filter(|(from, to)| *to > fault.began_s && *from < until);
-        let stalls = stalls.map(|(from, to)| (from.max(fault.began_s), to.min(end)));
-        let longest = stalls.chain(longest).max_by(|a, b| (a.1 - a.0).total_cmp(&(b.1 - b.0)));
-        let longest = longest.filter(|(from, to)| to - from >= OUTAGE_MIN_S);
-        fault.outage_s = longest;
-        // Back to the plan: over half a second, as many acknowledged as planned, or nearly so.
-        let after = longest.map_or(fault.ended_s, |(_, to)| to);
-        let wanted = |at: f64| plan.as_ref().map(|plan| plan.rate_at(at) * RECOVERED);
-        let back = points.iter().filter(|(at, _)| *at >= after).find_map(|&(at, count)| {
-            let later = points.iter().find(|(later, _)| *later >= at + 0.5)?;
-            let rate = later.1.saturating_sub(count) as f64 / (later.0 - at);
-            wanted(at).is_some_and(|wanted| rate >= wanted).then_some(at)
-        });
-        fault.recovered_after_s = back.map(|at| at - fault.began_s);
+    for fault in &mut found.faults {
+        fault.recovered_after_s = outages::recovery(fault, &acked, |at| plan.rate_at(at));
     }
-    found.faults = faults;
 }
 
 /// How many records got how far.
@@ -393,6 +361,8 @@ fn lag(found: &Found<'_>) -> Lag {
     Lag {
         interval_s: found.args.lag_interval.as_secs_f64(),
         samples: sampler.samples.len() as u64,
+        samples_measured: sampler.samples.iter().filter(|one| found.window.contains(one.at)).count()
+            as u64,
         errors: sampler.errors,
         groups: sampler.groups(found.window.start(), found.window.end()),
         drain_s: found.drained,
@@ -562,6 +532,20 @@ fn faults_not_made(found: &Found<'_>) -> Vec<String> {
     found.faults.iter().filter_map(why).chain(left).collect()
 }
 
+/// Faults are made one after the other, and one is over when its broker serves again.
+fn faults_made_late(found: &Found<'_>) -> Vec<String> {
+    let mut due: Vec<f64> = found.args.fault.iter().map(|fault| fault.at().as_secs_f64()).collect();
+    due.sort_by(f64::total_cmp);
+    let late = found.faults.iter().zip(due).map(|(fault, at)| (fault, fault.began_s - at));
+    let told = |(fault, late_s): (&FaultFound, f64)| {
+        format!(
+            "fault {} began {late_s:.1} s late: the cluster had not got over the one before",
+            fault.fault
+        )
+    };
+    late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(told).collect()
+}
+
 /// Where loss may have gone unseen.
 fn doubts_of_loss(found: &Found<'_>, invalid: &mut Vec<String>, notes: &mut Vec<String>) {
     if found.cut.is_some() {
@@ -681,6 +665,22 @@ fn doubts(
                 .to_owned(),
         );
     }
+    notes.extend(notes_on_records(args, produced, verification));
+    invalid.extend(faults_not_made(found));
+    notes.extend(faults_made_late(found));
+    doubts_of_loss(found, &mut invalid, &mut notes);
+    let missing = found.monitor.missing().chain(found.sampler.missing());
+    notes.extend(missing.map(|why| format!("not complete: {why}")));
+    (invalid, notes)
+}
+
+/// What is not known of the records, or is not the cluster's doing.
+fn notes_on_records(
+    args: &Args,
+    produced: &ProducerOutcome,
+    verification: &Verification,
+) -> Vec<String> {
+    let mut notes = Vec::new();
     if produced.ack.open() > 0 {
         notes.push(format!(
             "{} records were never acknowledged: their latency counts as a lower bound (>=)",
@@ -697,11 +697,7 @@ fn doubts(
     if args.acks == Acks::None {
         notes.push("acks=0: what was sent is not known to have arrived".to_owned());
     }
-    invalid.extend(faults_not_made(found));
-    doubts_of_loss(found, &mut invalid, &mut notes);
-    let missing = found.monitor.missing().chain(found.sampler.missing());
-    notes.extend(missing.map(|why| format!("not complete: {why}")));
-    (invalid, notes)
+    notes
 }
 
 fn ending(found: &Found<'_>, result: &RunResult) -> Ending {

@@ -2,4 +2,5 @@
 
 pub(crate) mod assertions;
 pub(crate) mod judging;
+mod outages;
 pub(crate) mod result;

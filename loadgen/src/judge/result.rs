@@ -256,6 +256,9 @@ pub(crate) struct Latencies {
 pub(crate) struct Lag {
     pub(crate) interval_s: f64,
     pub(crate) samples: u64,
+    /// Those of the measured time, of which `groups` tell.
+    #[serde(default)]
+    pub(crate) samples_measured: u64,
     pub(crate) errors: u64,
     pub(crate) groups: Vec<GroupLag>,
     /// Until every group had read to the end, counted from the last record; null: not in time.
@@ -404,17 +407,25 @@ pub(crate) struct CopiesFound {
     pub(crate) copies: usize,
     /// The fewest that were in sync of any partition.
     pub(crate) in_sync_min: usize,
+    /// For so long before the load's end no broker told anything.
+    #[serde(default)]
+    pub(crate) unseen_s: f64,
 }
 
 /// A fault and what it did.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct FaultFound {
     pub(crate) fault: String,
+    /// The node.id of the broker that it met, if it met one of several.
+    pub(crate) broker: Option<usize>,
     /// Seconds of the measured time.
     pub(crate) began_s: f64,
     pub(crate) ended_s: f64,
     /// Longest time from then on in which a partition acknowledged nothing, as (from, to) in seconds.
     pub(crate) outage_s: Option<(f64, f64)>,
+    /// No acknowledgement ended that: it lasted at least so long.
+    #[serde(default)]
+    pub(crate) outage_is_open: bool,
     /// Seconds from its begin until acknowledgements were at 95 % of the plan again.
     pub(crate) recovered_after_s: Option<f64>,
     pub(crate) error: Option<String>,

@@ -52,6 +52,12 @@ struct Cell {
 const FAULTS: [(&str, &str); 2] = [("killed", "kill"), ("power-cut", "power-cut")];
 
 impl Cell {
+    /// What went wrong in the runs with a fault, besides loss.
+    fn otherwise_wrong(&self) -> Option<u64> {
+        let all: Option<u64> = self.wrong.iter().copied().sum();
+        Some(all? - self.killed_lost? - self.power_cut_lost?)
+    }
+
     /// What went wrong in each run whose records were promised to survive; `None` where that is not known. kill -9 is survived
     /// by all but memory, a power cut only by the disk. acks=0 promises nothing, and acks=1 nothing of `brokers` of which
     /// another one may lead then.
@@ -103,7 +109,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<Ending
                 for (what, fault) in FAULTS.iter().filter(|_| embedded) {
                     let middle = args.run.duration.as_secs_f64() / 2.0;
                     let mut flags = flags.clone();
-                    flags.push(format!("--fault={fault}@{middle}s+0.5s"));
+                    flags.push(format!("--fault={fault}@{middle}s+{}s", middle.min(0.5)));
                     let name = format!("{name}_{what}");
                     suffered.push(one(&args.run, &flags, &output, &name, &session).await?);
                 }
@@ -207,7 +213,8 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
         "outage s",
         "lost by a power cut",
         "outage s",
-        "verdict",
+        "repeated, reordered or damaged by either",
+        "verdict without a fault",
     ];
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
     let rows: Vec<Vec<String>> = cells
@@ -227,6 +234,7 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
                 cell.killed_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
                 told(cell.power_cut_lost),
                 cell.power_cut_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
+                told(cell.otherwise_wrong()),
                 cell.verdict.clone(),
             ]
         })

@@ -8,7 +8,7 @@ use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
 use crate::load::{Rate, Warmup, number, seconds};
 use crate::report::words::thousands;
-use crate::run::faults::Fault;
+use crate::run::faults::{self, Fault};
 use crate::work::channel::Secret;
 use clap::{Args as ClapArgs, ValueEnum};
 use client::{CommandConfig, Settings};
@@ -635,6 +635,7 @@ impl Args {
                 "a --fault comes after the end: it counts from the measured time's start",
             );
         }
+        faults::check_order(&self.fault, self.duration)?;
         if self.agents.is_some() && self.bootstrap_server.is_none() {
             return wrong("--agents need a broker they can reach: give --bootstrap-server");
         }

@@ -1,7 +1,7 @@
 //! One HTML file that holds everything: opens offline, prints, needs no script.
 
 use super::charts::{Chart, Line, Scale, escape, heat, lines};
-use super::text::{anomaly_line, cluster_line, fault_line, load_line, told_apart};
+use super::text::{anomaly_line, cluster_line, load_line, told_apart, trouble_lines};
 use super::words::{figure, thousands};
 use crate::judge::result::{LatencyFound, RunResult, Sample, StageFound};
 use crate::work::histogram::PERCENTILES;
@@ -374,10 +374,9 @@ fn verification(result: &RunResult, body: &mut String) {
         *body += &verdict(false, "Not everything was read: what is missing may still be there.");
     }
     let mut items = String::new();
-    result
-        .faults
-        .iter()
-        .for_each(|fault| items += &format!("<li>fault {}</li>", escape(&fault_line(fault))));
+    for told in trouble_lines(result) {
+        items += &format!("<li>{}</li>", escape(&told));
+    }
     for anomaly in verified.anomalies.iter().take(200) {
         items += &format!("<li>{}</li>", escape(&anomaly_line(anomaly)));
     }

@@ -1,6 +1,6 @@
 //! Markdown, for pull requests.
 
-use super::text::load_line;
+use super::text::{load_line, trouble_lines};
 use super::words::{figure, thousands};
 use crate::judge::result::RunResult;
 use std::fmt::Write as _;
@@ -87,6 +87,9 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
 pub(crate) fn of_run(result: &RunResult) -> String {
     let mut out = format!("### loadgen: {}\n\n{}\n\n", result.verdict, load_line(result));
     out += &table(&["", ""], &rows(result));
+    for told in trouble_lines(result) {
+        let _ = writeln!(out, "\n- {told}");
+    }
     for objective in &result.objectives {
         let found = objective.found.map_or("-".to_owned(), |value| format!("{value:.3}"));
         let _ = writeln!(out, "\n- `{}`: **{}** ({found})", objective.objective, objective.outcome);

@@ -299,15 +299,7 @@ fn failures(result: &RunResult, line: &mut dyn FnMut(String)) {
     for (kind, count) in &result.errors {
         line(format!("  error {kind}: {count}"));
     }
-    for fault in &result.faults {
-        line(format!("fault {}", fault_line(fault)));
-    }
-    if let Some(seen) = &result.copies {
-        line(format!(
-            "leaders changed {} times; at the fewest {} of {} copies were in sync",
-            seen.elections, seen.in_sync_min, seen.copies
-        ));
-    }
+    trouble_lines(result).into_iter().for_each(line);
 }
 
 /// What it cost.
@@ -373,13 +365,42 @@ pub(crate) fn anomaly_line(anomaly: &crate::judge::result::Anomaly) -> String {
     line
 }
 
-pub(crate) fn fault_line(fault: &crate::judge::result::FaultFound) -> String {
-    let outage =
-        fault.outage_s.map_or("no time without acknowledgements".to_owned(), |(from, to)| {
-            format!("no acknowledgement for {:.3} s (from {from:.3} to {to:.3} s)", to - from)
-        });
-    let back = fault.recovered_after_s.map_or("the rate did not come back".to_owned(), |s| {
-        format!("95 % of the rate back after {s:.3} s")
+/// What each fault did, and what became of leaders and copies meanwhile.
+pub(crate) fn trouble_lines(result: &RunResult) -> Vec<String> {
+    /// Brokers are asked five times as often.
+    const UNSEEN_S: f64 = 1.0;
+    let has_acks = result.option("acks") != "0";
+    let faults = result.faults.iter().map(|fault| fault_line(fault, has_acks));
+    let copies = result.copies.map(|seen| {
+        let told = format!(
+            "leaders changed {} times; at the fewest {} of {} copies were in sync",
+            seen.elections, seen.in_sync_min, seen.copies
+        );
+        match seen.unseen_s > UNSEEN_S {
+            true => format!("{told}; of the last {:.1} s no broker told anything", seen.unseen_s),
+            false => told,
+        }
     });
-    format!("{} at {:.3} to {:.3} s: {outage}; {back}", fault.fault, fault.began_s, fault.ended_s)
+    faults.chain(copies).collect()
+}
+
+fn fault_line(fault: &crate::judge::result::FaultFound, has_acks: bool) -> String {
+    let at_least = if fault.outage_is_open { "at least " } else { "" };
+    let outage = match fault.outage_s {
+        None if has_acks => "no time without acknowledgements".to_owned(),
+        None => "acks=0 shows no outage".to_owned(),
+        Some((from, to)) => {
+            let what = if has_acks { "no acknowledgement" } else { "nothing could be sent" };
+            format!("{what} for {at_least}{:.3} s (from {from:.3} to {to:.3} s)", to - from)
+        }
+    };
+    let back =
+        fault.recovered_after_s.map_or("the rate was not seen to come back".to_owned(), |s| {
+            format!("95 % of the rate back after {s:.3} s")
+        });
+    let whom = fault.broker.map_or(String::new(), |id| format!(" of broker {id}"));
+    format!(
+        "fault {}{whom} at {:.3} to {:.3} s: {outage}; {back}",
+        fault.fault, fault.began_s, fault.ended_s
+    )
 }

@@ -5,6 +5,7 @@ use crate::options::args::Args;
 use crate::work::layout::Layout;
 use client::{Cluster, Connection, Settings};
 use model::LeaderEpoch;
+use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -21,12 +22,13 @@ pub(crate) struct Copies<'l> {
     /// Of each slot, the latest epoch of its leader.
     epochs: RefCell<Vec<Option<LeaderEpoch>>>,
     found: RefCell<Option<CopiesFound>>,
+    seen_at: Cell<Nanos>,
 }
 
 impl<'l> Copies<'l> {
     pub(crate) fn of(layout: &'l Layout) -> Self {
         let epochs = RefCell::new(vec![None; layout.slots()]);
-        Self { layout, epochs, found: RefCell::default() }
+        Self { layout, epochs, found: RefCell::default(), seen_at: Cell::default() }
     }
 
     /// Looks while `watching`, by several brokers: the one that a fault meets is silent, or tells how it was. Where no fault
@@ -52,6 +54,9 @@ impl<'l> Copies<'l> {
             }
         };
         runtime::race(look, over).await;
+        if let Some(found) = self.found.borrow_mut().as_mut() {
+            found.unseen_s = clock::now().since(self.seen_at.get()) as f64 / 1e9;
+        }
     }
 
     /// Asks one broker, for ever.
@@ -83,7 +88,9 @@ impl<'l> Copies<'l> {
     fn see_one(&self, slot: usize, one: &MetadataPartition) {
         let mut found = self.found.borrow_mut();
         let copies = one.replica_nodes.len();
-        let found = found.get_or_insert(CopiesFound { elections: 0, copies, in_sync_min: copies });
+        self.seen_at.set(clock::now());
+        let found =
+            found.get_or_insert(CopiesFound { in_sync_min: copies, ..CopiesFound::default() });
         found.copies = found.copies.max(copies);
         found.in_sync_min = found.in_sync_min.min(one.isr_nodes.len());
         let Some(epoch) = one.leader_epoch else { return };

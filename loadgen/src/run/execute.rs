@@ -367,7 +367,7 @@ async fn watch(
         cut
     };
     let look = keep_sampling(&sampler, &watching, args.lag_interval);
-    let suffer = suffer_all(&args.fault, target, progress, &watching, &suffering, &faults);
+    let suffer = suffer_all(ready, target, &watching, &suffering, &faults);
     let listen = pulse.watch(&watching, &suffering);
     let copies = Copies::of(&ready.job.layout);
     let count = copies.watch(args, target.servers(), &watching);
@@ -519,14 +519,14 @@ async fn keep_sampling(
 
 /// Makes all trouble on time, one after the other.
 async fn suffer_all(
-    faults: &[Fault],
+    ready: &Ready,
     target: &Target,
-    progress: &Progress,
     watching: &Cell<bool>,
     suffering: &Cell<bool>,
     found: &RefCell<Vec<FaultFound>>,
 ) {
-    let mut faults = faults.to_vec();
+    let (args, progress) = (&ready.args, &ready.job.progress);
+    let mut faults = args.fault.clone();
     faults.sort_by_key(Fault::at);
     for fault in faults {
         // A warm-up may end early, and the measured time begins then.
@@ -539,18 +539,26 @@ async fn suffer_all(
             timer::sleep_until(due().min(step)).await;
         }
         let start = progress.window().start();
-        let began = clock::now();
         suffering.set(true);
-        let error = target.suffer(&fault, watching).await.err();
+        let met = match fault.whom() {
+            Some(whom) => target.find(whom, &ready.job.layout.topics).await.map(Some),
+            None => Ok(None),
+        };
+        let began = clock::now();
+        let error = match &met {
+            Ok(which) => target.suffer(&fault, which.unwrap_or(0), watching).await.err(),
+            Err(why) => Some(why.clone()),
+        };
         suffering.set(false);
         let seconds = |at: Nanos| at.since(start) as f64 / 1e9;
         found.borrow_mut().push(FaultFound {
             fault: fault.to_string(),
             began_s: seconds(began),
             ended_s: seconds(clock::now()),
-            outage_s: None,
-            recovered_after_s: None,
+            // Their ids are from 1 on.
+            broker: met.ok().flatten().filter(|_| args.brokers > 1).map(|which| which + 1),
             error,
+            ..FaultFound::default()
         });
     }
 }

@@ -99,6 +99,20 @@ impl Fault {
         self.at
     }
 
+    /// When it is over, at the earliest.
+    fn end(&self) -> Duration {
+        if matches!(self.action, Action::Exec(_)) { self.at } else { self.at + self.long }
+    }
+
+    /// Which broker it meets, if it meets one.
+    pub(crate) fn whom(&self) -> Option<Whom> {
+        match self.action {
+            Action::Kill(whom) | Action::Pause(whom) | Action::Partition(whom) => Some(whom),
+            Action::Wipe => Some(Whom::Leader),
+            Action::PowerCut | Action::Exec(_) => None,
+        }
+    }
+
     pub(crate) fn needs_embedded(&self) -> bool {
         matches!(self.action, Action::Kill(_) | Action::Wipe | Action::PowerCut) || self.cuts()
     }
@@ -115,6 +129,23 @@ impl Fault {
 
     pub(crate) fn needs_process(&self) -> bool {
         matches!(self.action, Action::Pause(_))
+    }
+}
+
+/// Whether each can be made when it is said, and for as long.
+pub(crate) fn check_order(faults: &[Fault], duration: Duration) -> Result<(), String> {
+    let mut faults: Vec<&Fault> = faults.iter().collect();
+    faults.sort_by_key(|fault| fault.at);
+    if let Some([first, next]) = faults.windows(2).find(|pair| pair[1].at < pair[0].end()) {
+        return Err(format!(
+            "--fault {next} would begin during {first}: faults are made one after the other; give it a later time"
+        ));
+    }
+    match faults.last().filter(|last| last.end() > duration) {
+        Some(last) => {
+            Err(format!("--fault {last} would outlast the load: give a longer --duration"))
+        }
+        None => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::ending::Failure;
 use crate::options::args::Args;
 use crate::run::embedded::EmbeddedCluster;
 use crate::run::faults::{Action, Fault, Whom};
-use client::{Cluster, Settings};
+use client::{Cluster, Settings, leaders_of};
 use runtime::process::{self, Usage};
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
@@ -13,9 +13,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
-use wire::messages::{
-    DescribeQuorumRequest, DescribeQuorumResponse, MetadataRequest, MetadataResponse, MetadataTopic,
-};
+use wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 /// How often it is looked whether the load is over.
 const STEP: Duration = Duration::from_millis(20);
@@ -87,22 +85,23 @@ impl Target {
     }
 
     /// Which of the embedded brokers is meant. During an election that is none yet.
-    async fn find(&self, whom: Whom) -> Result<usize, String> {
+    pub(crate) async fn find(&self, whom: Whom, topics: &[String]) -> Result<usize, String> {
         let until = clock::now() + Duration::from_secs(10);
         loop {
-            match self.find_now(whom).await {
+            match self.find_now(whom, topics).await {
                 Err(_) if clock::now() < until => timer::sleep(STEP).await,
                 found => return found,
             }
         }
     }
 
-    async fn find_now(&self, whom: Whom) -> Result<usize, String> {
+    async fn find_now(&self, whom: Whom, topics: &[String]) -> Result<usize, String> {
         if self.pids().len() < 2 {
             return Ok(0);
         }
-        let mut cluster = Cluster::open(&self.servers, &Settings::plaintext("loadgen")).await?;
+        let settings = Settings::plaintext("loadgen");
         if whom == Whom::Controller {
+            let mut cluster = Cluster::open(&self.servers, &settings).await?;
             let asked = DescribeQuorumRequest::of_metadata();
             let told: DescribeQuorumResponse = cluster.ask(&asked).await?;
             let leader = told.metadata().filter(|one| one.leader_id > 0);
@@ -111,14 +110,11 @@ impl Target {
                 .map(|one| one.leader_id as usize - 1)
                 .ok_or_else(|| "no controller is active".to_owned());
         }
-        let told: MetadataResponse = cluster.ask(&MetadataRequest::default()).await?;
-        let is_users = |topic: &&MetadataTopic| !topic.is_internal;
-        let partitions = told.topics.iter().filter(is_users).flat_map(|topic| &topic.partitions);
-        let mut leads: BTreeMap<i32, usize> = BTreeMap::new();
-        partitions.for_each(|one| *leads.entry(one.leader_id).or_default() += 1);
-        let most = leads.into_iter().max_by_key(|(_, count)| *count).map(|(id, _)| id);
-        let broker = told.brokers.iter().find(|broker| Some(broker.node_id) == most);
-        let address = broker.map(|broker| format!("{}:{}", broker.host, broker.port));
+        let mut leads: BTreeMap<String, usize> = BTreeMap::new();
+        for leader in leaders_of(&self.servers, &settings, topics).await? {
+            *leads.entry(leader).or_default() += 1;
+        }
+        let address = leads.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
         let embedded = self.embedded.borrow();
         let found = address.and_then(|address| embedded.as_ref()?.at(&address));
         found.ok_or_else(|| "nobody leads".to_owned())
@@ -127,12 +123,11 @@ impl Target {
     /// Kills an embedded broker, and starts it again after a while; `wipes`: without what it had.
     async fn kill(
         &self,
-        whom: Whom,
+        which: usize,
         wipes: bool,
         long: Duration,
         running: &Cell<bool>,
     ) -> Result<(), String> {
-        let which = self.find(whom).await?;
         let used = process::usage(self.pids()[which]).unwrap_or_default();
         self.before.set(sum(self.before.get(), Usage { resident_bytes: 0, ..used }));
         if let Some(cluster) = self.embedded.borrow_mut().as_mut() {
@@ -141,8 +136,8 @@ impl Target {
                 cluster.wipe(which)?;
             }
         }
-        last(long, running).await;
-        self.start_again(which..which + 1).await.map_err(|failure| failure.why)
+        let lasted = last(long, running).await;
+        self.start_again(which..which + 1).await.map_err(|failure| failure.why).and(lasted)
     }
 
     /// Starts embedded brokers that were killed, and waits until they serve.
@@ -177,32 +172,35 @@ impl Target {
             (0..count).for_each(|which| cluster.kill(which));
             cluster.lose_memory();
         }
-        last(long, running).await;
-        self.start_again(0..count).await.map_err(|failure| failure.why)
+        let lasted = last(long, running).await;
+        self.start_again(0..count).await.map_err(|failure| failure.why).and(lasted)
     }
 
-    /// Makes trouble, and ends it; at the latest when the load is over (`running` is false).
-    pub(crate) async fn suffer(&self, fault: &Fault, running: &Cell<bool>) -> Result<(), String> {
+    /// Makes trouble, and ends it; at the latest when the load is over (`running` is false). `which`: the broker that `find` has given.
+    pub(crate) async fn suffer(
+        &self,
+        fault: &Fault,
+        which: usize,
+        running: &Cell<bool>,
+    ) -> Result<(), String> {
         match &fault.action {
-            Action::Kill(whom) => self.kill(*whom, false, fault.long, running).await,
-            Action::Wipe => self.kill(Whom::Leader, true, fault.long, running).await,
-            Action::Pause(whom) => {
-                let which = self.find(*whom).await?;
+            Action::Kill(_) => self.kill(which, false, fault.long, running).await,
+            Action::Wipe => self.kill(which, true, fault.long, running).await,
+            Action::Pause(_) => {
                 let pid = *self.pids().get(which).ok_or("there is no process to pause")?;
                 process::pause(pid);
-                last(fault.long, running).await;
+                let lasted = last(fault.long, running).await;
                 process::resume(pid);
-                Ok(())
+                lasted
             }
-            Action::Partition(whom) => {
-                let which = self.find(*whom).await?;
+            Action::Partition(_) => {
                 let cut = |is_cut| {
                     self.embedded.borrow().iter().for_each(|cluster| cluster.cut(which, is_cut));
                 };
                 cut(true);
-                last(fault.long, running).await;
+                let lasted = last(fault.long, running).await;
                 cut(false);
-                Ok(())
+                lasted
             }
             Action::PowerCut => self.cut_power(fault.long, running).await,
             Action::Exec(command) => {
@@ -225,10 +223,17 @@ impl Target {
 }
 
 /// Waits so long, but not longer than the load goes on.
-async fn last(long: Duration, running: &Cell<bool>) {
+async fn last(long: Duration, running: &Cell<bool>) -> Result<(), String> {
     let until = clock::now() + long;
     while running.get() && clock::now() < until {
         timer::sleep_until(until.min(clock::now() + STEP)).await;
+    }
+    // One that is to end with the load begins a moment late.
+    match Duration::from_nanos(until.since(clock::now())) {
+        left if left > long / 10 + 5 * STEP => {
+            Err(format!("the load was over {left:.1?} before it was to end"))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -205,6 +205,8 @@ impl Consumer {
             }
         });
         race(me.stay_in_group(&outcome), me.progress.until_consumers_are_given_up()).await;
+        // No record may ever have ended its last pause.
+        outcome.borrow_mut().receive(clock::now(), me.progress.window());
         me.end_assignment(&outcome);
         me.send_interval(&outcome);
         let outcome = std::mem::take(&mut *outcome.borrow_mut());

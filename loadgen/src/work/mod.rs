@@ -18,6 +18,7 @@ pub(crate) mod progress;
 pub(crate) mod reader;
 pub(crate) mod reread;
 mod share_consumer;
+pub(crate) mod stalls;
 mod transaction;
 mod unanswered;
 pub(crate) mod verifier;

@@ -5,8 +5,9 @@
 //! against the broker.
 
 use crate::work::histogram::Run;
-use crate::work::producer::{OUTAGE_MIN_S, Producer, ProducerOutcome, SlotNumbers};
+use crate::work::producer::{Producer, ProducerOutcome, SlotNumbers};
 use crate::work::progress::{Interval, Kind};
+use crate::work::stalls::Owed;
 use crate::work::transaction::Transactions;
 use crate::work::unanswered::Unanswered;
 use crate::work::verifier::Span;
@@ -103,8 +104,8 @@ pub(super) struct Outbox {
     lane_of: RefCell<Vec<usize>>,
     pub(super) outcome: RefCell<ProducerOutcome>,
     pub(super) buffered_bytes: Cell<u64>,
-    /// Per slot, when it acknowledged last.
-    acknowledged_at: Vec<Cell<Nanos>>,
+    /// Per slot, in a run with faults.
+    owed: RefCell<Vec<Owed>>,
     /// Per slot, when it may be sent to again.
     rests_until: Vec<Cell<Nanos>>,
     /// Per slot, if the producer is idempotent.
@@ -139,7 +140,10 @@ impl Outbox {
                 ..ProducerOutcome::default()
             }),
             buffered_bytes: Cell::new(0),
-            acknowledged_at: vec![Cell::default(); producer.layout.slots()],
+            owed: RefCell::new(match producer.args.fault.is_empty() {
+                true => Vec::new(),
+                false => vec![Owed::default(); producer.layout.slots()],
+            }),
             rests_until: vec![Cell::default(); producer.layout.slots()],
             refreshing: Cell::new(false),
             changed: Notify::default(),
@@ -164,7 +168,9 @@ impl Outbox {
                 link.connection.socket.shutdown();
             }
         }
-        std::mem::take(&mut *self.outcome.borrow_mut())
+        let mut outcome = self.outcome.take();
+        outcome.stalls.extend(self.owed.borrow().iter().filter_map(|owed| owed.left()));
+        outcome
     }
 
     /// Gives every partition the lane of its leader.
@@ -317,23 +323,25 @@ impl Outbox {
     }
 
     /// A batch waits no more. Other partitions may have gone on meanwhile: an outage is that of the one that stood longest.
-    fn note_stall(&self, batch: &Sealed, now: Nanos) {
-        let args = &self.producer.args;
-        if args.fault.is_empty() {
-            return;
-        }
+    fn note_stall(&self, batch: &Sealed, now: Nanos, is_acknowledged: bool) {
+        let mut all = self.owed.borrow_mut();
+        let Some(owed) = all.get_mut(batch.slot) else { return };
         let start = self.producer.progress.window().start();
         let seconds = |at: Nanos| (at.0 as f64 - start.0 as f64) / 1e9;
-        let due_s = seconds(batch.opened) + args.linger_ms / 1e3;
-        let from_s = due_s.max(seconds(self.acknowledged_at[batch.slot].get()));
-        if seconds(now) - from_s >= OUTAGE_MIN_S {
-            self.outcome.borrow_mut().stalls_s.push((from_s, seconds(now)));
+        // From the plan: a producer that waits for its coordinator opens no batch.
+        let first = batch.planned.first().copied().unwrap_or(batch.opened);
+        let due_s = seconds(first) + self.producer.args.linger_ms / 1e3;
+        match is_acknowledged {
+            true => {
+                self.outcome.borrow_mut().stalls.extend(owed.on_acknowledged(due_s, seconds(now)))
+            }
+            false => owed.on_failed(due_s, seconds(now)),
         }
     }
 
     fn fail(&self, batch: Sealed, why: &str) {
         let now = clock::now();
-        self.note_stall(&batch, now);
+        self.note_stall(&batch, now, false);
         let records = batch.planned.len() as u64;
         let mut outcome = self.outcome.borrow_mut();
         outcome.count(why.to_owned(), records);
@@ -413,8 +421,7 @@ impl Outbox {
     }
 
     fn acknowledge(&self, batch: Sealed, sent_at: Nanos, now: Nanos) {
-        self.note_stall(&batch, now);
-        self.acknowledged_at[batch.slot].set(now);
+        self.note_stall(&batch, now, true);
         let window = self.producer.progress.window();
         let timed = !self.producer.args.without_timing;
         let mut outcome = self.outcome.borrow_mut();

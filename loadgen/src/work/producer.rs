@@ -6,6 +6,7 @@ use crate::options::args::Args;
 use crate::work::histogram::Latency;
 use crate::work::layout::Layout;
 use crate::work::progress::{Interval, Progress};
+use crate::work::stalls::Stall;
 use crate::work::verifier::Span;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +29,6 @@ pub(crate) struct Producer {
     pub(crate) progress: Arc<Progress>,
     pub(crate) intervals: Sender<Interval>,
 }
-
-/// Acknowledgements never come evenly: shorter gaps are no outage.
-pub(crate) const OUTAGE_MIN_S: f64 = 0.05;
 
 /// What a producer found, for the report.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -75,9 +73,8 @@ pub(crate) struct ProducerOutcome {
     /// The part of `errors` since the last interval was sent off.
     pub(super) errors_interval: BTreeMap<String, u64>,
     pub(crate) transactions: TransactionsEnded,
-    /// In a run with faults: from when to when, in seconds of the measured time, records waited for a partition that
-    /// acknowledged none.
-    pub(crate) stalls_s: Vec<(f64, f64)>,
+    /// Only in a run with faults.
+    pub(crate) stalls: Vec<Stall>,
     /// Per slot: what happened to its numbers.
     pub(crate) sequences: Vec<SlotNumbers>,
 }
