@@ -95,7 +95,18 @@ pub(crate) fn tell_left(left: &LeftTails) {
             left.damaged
         );
     }
-    if let Some((path, why)) = left.unusable.first() {
+    if left.of_copies > 0 {
+        warning!(
+            "{} slabs in memory were left by a broker with a copy of this directory, or with its original: they are not taken over",
+            left.of_copies
+        );
+    }
+    if let Some((path, why)) = left.unusable.iter().find(|(path, _)| left.has_made(path)) {
+        warning!(
+            "{}, which this broker has left, is passed over: {why}; acks=1 records of its last second may be lost",
+            path.display()
+        );
+    } else if let Some((path, why)) = left.unusable.first() {
         info!(
             "{} files of brokers' memory are passed over, as {}: {why}; if a kill of this broker left one, its newest \
              acks=1 records are in there",

@@ -28,6 +28,7 @@ use crate::shard::shard::{Message, Shard};
 use crate::shard::told_brokers::told_id;
 use metadata::image::MetadataImage;
 use model::TopicId;
+use runtime::left_memory::Run;
 use runtime::mailbox::{MeshSeat, mesh};
 use runtime::process::{self, StopSignals};
 use runtime::socket::Listener;
@@ -627,7 +628,7 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     }
     recovery.left = Arc::new(LeftTails::find(&data, means.memory_dir.as_deref()).await);
     tell_left(&recovery.left);
-    let memory_dir = tell_memory(&data, means.memory_dir.as_deref()).await;
+    let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
     let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
     let beside = start_controller(&mut config, controller, &own_cluster_id, &owner)?;
@@ -683,15 +684,19 @@ fn watched(
 }
 
 /// Has the next start look for what is kept in memory; else nothing is kept there.
-async fn tell_memory(data: &[(PathBuf, TopicId)], memory_dir: Option<&Path>) -> Option<PathBuf> {
-    let memory_dir = memory_dir?;
-    for (dir, _) in data {
-        if let Err(error) = LeftTails::tell_next(dir, memory_dir).await {
+async fn tell_memory(
+    left: &LeftTails,
+    data: &[(PathBuf, TopicId)],
+    memory_dir: Option<&Path>,
+) -> Option<(PathBuf, Run)> {
+    let (memory_dir, run) = (memory_dir?, Run::fresh());
+    for (dir, id) in data {
+        if let Err(error) = left.tell_next((dir, *id), memory_dir, run).await {
             warning!("acks=1 waits for the disk's writes: {}: {error}", dir.display());
             return None;
         }
     }
-    Some(memory_dir.to_owned())
+    Some((memory_dir.to_owned(), run))
 }
 
 /// Begins what a shard does by itself, once all journals are begun.

@@ -15,12 +15,49 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// its memory.
 const LET_GO_WITHIN: Duration = Duration::from_secs(1);
 
-/// Makes `bytes` of such memory under `dir`, all of it there at once, for whoever has their data at `owner`.
+/// One start of a program, among all starts of all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Run(u64);
+
+impl Run {
+    /// One that there has not been.
+    #[must_use]
+    pub fn fresh() -> Self {
+        Self(crate::random::seed())
+    }
+
+    /// Reads what `Display` wrote.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        u64::from_str_radix(text, 16).ok().map(Self)
+    }
+
+    /// The one that has made such a file, if its name tells.
+    #[must_use]
+    pub fn of(memory: &Path) -> Option<Self> {
+        Self::parse(memory.file_name()?.to_str()?.strip_prefix(NAME)?.split_once('-')?.0)
+    }
+}
+
+impl std::fmt::Display for Run {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Makes `bytes` of such memory under `dir`, all of it there at once, for whoever has their data at `owner`. Its name tells
+/// which `run` of a program has made it.
 ///
 /// # Errors
 /// `dir` is on no file system of memory, or that has not so much space; or as open(2).
-pub fn make(dir: &Path, owner: &Path, bytes: usize) -> io::Result<Arc<LastingMemory>> {
-    let path = dir.join(format!("{NAME}{:016x}", crate::random::seed()));
+pub fn make(
+    dir: &Path,
+    owner: &Path,
+    run: Option<Run>,
+    bytes: usize,
+) -> io::Result<Arc<LastingMemory>> {
+    let run = run.map_or(String::new(), |run| format!("{run}-"));
+    let path = dir.join(format!("{NAME}{run}{:016x}", crate::random::seed()));
     let is_simulated = with_twin(|_| ()).is_some();
     let memory = LastingMemory::create(path, &whole(owner), bytes, is_simulated)?;
     with_twin(|twin| twin.keep_memory(&memory));
@@ -220,7 +257,7 @@ mod tests {
     #[test]
     fn what_was_told_is_there_once_its_process_is_gone() {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "lasting").unwrap();
-        let memory = make(Path::new(SHM), dir.path(), 1 << 20).unwrap();
+        let memory = make(Path::new(SHM), dir.path(), None, 1 << 20).unwrap();
         let mut pool = ChunkPool::of_lasting(128 * 1024, &memory, 8);
         let mut small = ChunkPool::of_lasting(UNIT_BYTES, &memory, 0);
         let mut writer = pool.take_or_grow();
@@ -267,7 +304,7 @@ mod tests {
     #[test]
     fn what_another_user_put_there_or_a_link_is_passed_over() {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "lasting").unwrap();
-        let memory = make(Path::new(SHM), dir.path(), 1 << 20).unwrap();
+        let memory = make(Path::new(SHM), dir.path(), None, 1 << 20).unwrap();
         let path = memory.path().to_owned();
         drop(memory);
         assert_eq!(left(dir.path()).len(), 1);
@@ -286,7 +323,7 @@ mod tests {
     fn what_is_damaged_or_of_another_boot_is_passed_over() {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "lasting").unwrap();
         for (at, bytes) in [(0, &b"x"[..]), (8, &[9; 4]), (16, &[255; 4]), (21, b"?")] {
-            let memory = make(Path::new(SHM), dir.path(), 1 << 20).unwrap();
+            let memory = make(Path::new(SHM), dir.path(), None, 1 << 20).unwrap();
             let mut writer = ChunkPool::of_lasting(UNIT_BYTES, &memory, 1).take_or_grow();
             writer.append(b"bytes");
             writer.set_label(&[7; LABEL_BYTES]);

@@ -275,7 +275,9 @@ impl Life {
         let memory = Path::new("/memory");
         let left = LeftTails::find(&[(path.to_owned(), TopicId::default())], Some(memory)).await;
         let cache = match machine.has_lasting_memory {
-            true => TailCache::lasting(machine.cache_bytes, memory, path).expect("there is room"),
+            true => {
+                TailCache::lasting(machine.cache_bytes, memory, path, None).expect("there is room")
+            }
             false => TailCache::new(machine.cache_bytes),
         };
         let start = shards.get(&0).cloned().unwrap_or_else(|| Replay::default().start_of(0));

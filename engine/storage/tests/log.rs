@@ -339,7 +339,7 @@ fn memory_alone_holds_a_record_through_a_full_disk_and_the_end_of_the_process() 
         let home = LogDir::new(
             data,
             true,
-            &TailCache::lasting(0, memory, data).unwrap(),
+            &TailCache::lasting(0, memory, data, None).unwrap(),
             None,
             Arc::default(),
         );

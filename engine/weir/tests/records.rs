@@ -310,6 +310,30 @@ fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
 }
 
 #[test]
+fn a_copy_of_a_directory_neither_takes_nor_destroys_what_the_original_has_in_memory() {
+    let args = ["--weir.tail.shared", "/dev/shm"];
+    let (mut original, mut copy) = (Broker::start(&args), Broker::start(&args));
+    let good = made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0);
+    create(&mut original.client(), "t", &[]);
+    assert_eq!(original.client().produce("t", -1, &good), Some((0, 0)));
+    for broker in [&mut original, &mut copy] {
+        runtime::process::terminate(broker.child.id());
+        assert!(broker.child.wait().unwrap().success());
+    }
+    std::fs::remove_dir_all(copy.dir.path()).unwrap();
+    let mut cp = std::process::Command::new("cp");
+    assert!(cp.arg("-a").args([original.dir.path(), copy.dir.path()]).status().unwrap().success());
+    original.kill_and_start_again();
+    let mut client = original.client();
+    (1..4).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
+    let _ = (original.child.kill(), original.child.wait());
+    for (broker, end) in [(&mut copy, 1), (&mut original, 4)] {
+        broker.kill_and_start_again();
+        assert_eq!(broker.client().produce("t", -1, &good), Some((0, end)));
+    }
+}
+
+#[test]
 fn without_memory_that_lasts_it_starts_and_loses_nothing() {
     // None, missing, no tmpfs, not to be written.
     for dir in ["", "/dev/shm/weir-has-no-such-directory", ".", "/proc"] {

@@ -17,6 +17,7 @@ use metadata::image::{MetadataImage, OneNode};
 use metadata::secured::Secured;
 use model::{BrokerId, LeaderEpoch};
 use runtime::clock::{self, Nanos};
+use runtime::left_memory::Run;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
@@ -70,7 +71,7 @@ pub(crate) struct Node {
     pub(crate) began_unix_ms: i64,
     pub(crate) open_files: Arc<OpenFiles>,
     /// Where memory is that outlives the process.
-    pub(crate) memory_dir: Option<PathBuf>,
+    pub(crate) memory_dir: Option<(PathBuf, Run)>,
     /// It was told that a shard has none.
     pub(crate) told_of_memory: AtomicBool,
     pub(crate) peers: Arc<Peers>,
@@ -107,8 +108,8 @@ impl Node {
     /// The memory of a shard's newest records.
     pub(crate) fn tail_cache(&self) -> Rc<TailCache> {
         let bytes = self.config.tail_cache_bytes;
-        let Some(dir) = &self.memory_dir else { return TailCache::new(bytes) };
-        TailCache::lasting(bytes, dir, &self.dirs[0].path).unwrap_or_else(|why| {
+        let Some((dir, run)) = &self.memory_dir else { return TailCache::new(bytes) };
+        TailCache::lasting(bytes, dir, &self.dirs[0].path, Some(*run)).unwrap_or_else(|why| {
             if !self.told_of_memory.swap(true, Ordering::Relaxed) {
                 warning!(
                     "acks=1 waits for the disk's writes, for there are no {bytes} bytes for each shard of memory that \

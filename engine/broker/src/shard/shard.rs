@@ -392,13 +392,7 @@ impl Shard {
             loop {
                 let next = queue.borrow_mut().pop();
                 let Some(Opened { id, log, recovered }) = next else { break };
-                if recovered.was_torn {
-                    crate::observe::logging::info!(
-                        "partition {id}: a write torn by the last stop was cut off at offset {}; \
-                         nothing in it was acknowledged as durable",
-                        log.log_end()
-                    );
-                }
+                tell_recovered(&log, &recovered);
                 let producers = ProducerState::recover(&log).await;
                 // The topic may have been deleted meanwhile.
                 let image = self.image();
@@ -962,5 +956,21 @@ impl Host for Shard {
 
     fn sends_to_followers(&self) -> bool {
         self.node.config.member.as_ref().is_some_and(|member| member.sends_to_nearest)
+    }
+}
+
+/// Says what a start could not keep of a partition's end.
+fn tell_recovered(log: &Log, recovered: &Recovered) {
+    let (id, end) = (log.id(), log.log_end());
+    if recovered.was_torn {
+        crate::observe::logging::info!(
+            "partition {id}: a write torn by the last stop was cut off at offset {end}; nothing in it was acknowledged as durable"
+        );
+    }
+    if recovered.left_batches_behind {
+        crate::observe::logging::warning!(
+            "partition {id}: what the last process had in memory from offset {end} on is damaged, or does not follow on the \
+             log: those acks=1 records are lost"
+        );
     }
 }

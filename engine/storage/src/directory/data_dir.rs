@@ -234,6 +234,7 @@ impl DataDir {
                 "lock",
                 "memory",
                 "memory-before",
+                "memory-runs",
             ];
             own.contains(&name)
                 || ["superblock.", "catalog.", "reserve"].iter().any(|own| name.starts_with(own))

@@ -6,7 +6,7 @@
 
 use model::{LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
 use runtime::lasting::{LABEL_BYTES, LeftChunk};
-use runtime::left_memory::LeftMemory;
+use runtime::left_memory::{LeftMemory, Run};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -21,6 +21,10 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);
 const WHERE_FILE: &str = "memory";
 /// Where it had it before: the start with other settings may have failed before it took that over.
 const WHERE_BEFORE_FILE: &str = "memory-before";
+/// The runs of the broker whose memory is this directory's. A copy of it has the same id, and other runs from then on.
+const RUNS_FILE: &str = "memory-runs";
+/// So many of the latest are listed though nothing of them is seen: their file system may be away.
+const RUNS_UNSEEN_MAX: usize = 8;
 /// Behind it stands its checksum.
 const CRC_AT: usize = 48;
 
@@ -80,14 +84,15 @@ impl KeptSlab {
     }
 }
 
-/// The whole batches that go on where a segment ends: at `position`, with `offset`.
+/// The whole batches that go on where a segment ends: at `position`, with `offset`. And whether a whole one is behind them that
+/// does not.
 pub(crate) fn behind(
     slabs: &[KeptSlab],
     segment: Offset,
     position: u32,
     offset: Offset,
     epoch: LeaderEpoch,
-) -> Vec<u8> {
+) -> (Vec<u8>, bool) {
     let (mut bytes, mut at) = (Vec::new(), u64::from(position));
     let holds = |slab: &&KeptSlab, at: u64| {
         slab.segment == segment && u64::from(slab.position) <= at && at < slab.end()
@@ -109,8 +114,9 @@ pub(crate) fn behind(
     }
     assert!(end <= bytes.len(), "whole batches are a part of it");
     assert!(end == 0 || next > offset, "batches have records");
+    let has_more = RecordBatch::split_first(&bytes[end..]).is_ok();
     bytes.truncate(end);
-    bytes
+    (bytes, has_more)
 }
 
 /// What the last process of a node left in memory.
@@ -125,6 +131,10 @@ pub struct LeftTails {
     pub damaged: usize,
     /// Files of such memory that were passed over, whosever they are, and why.
     pub unusable: Vec<(PathBuf, std::io::Error)>,
+    /// Slabs of a copy of one of the directories, or of what that is a copy of: they are left for it.
+    pub of_copies: usize,
+    /// By directory id.
+    runs: BTreeMap<TopicId, Vec<Run>>,
 }
 
 impl LeftTails {
@@ -139,19 +149,42 @@ impl LeftTails {
             }
         }
         assert!(!data.is_empty(), "a broker has a data directory");
-        let ids: Vec<_> = data.iter().map(|(_, id)| *id).collect();
+        let mut left = Self::default();
+        for (dir, id) in data {
+            let listed = runtime::fs::read(&dir.join(RUNS_FILE)).await.unwrap_or_default();
+            let runs = String::from_utf8_lossy(&listed).lines().filter_map(Run::parse).collect();
+            left.runs.insert(*id, runs);
+        }
         let owner = &data[0].0;
-        let found = dirs.iter().flat_map(|dir| LeftMemory::find(dir, owner));
-        let left = Self::among(found, &ids, owner);
+        dirs.iter()
+            .flat_map(|dir| LeftMemory::find(dir, owner))
+            .for_each(|one| left.look_at(one, owner));
         Self { unusable: dirs.iter().flat_map(|dir| LeftMemory::unusable(dir)).collect(), ..left }
     }
 
-    /// Has the next start look under `memory_dir`, whatever its settings: before anything is kept there.
+    /// Has the next start in this directory look under `memory_dir` for what `run` leaves, whatever its settings: before anything
+    /// is kept there.
     ///
     /// # Errors
     /// As write(2), rename(2), fsync(2).
-    pub async fn tell_next(data: &Path, memory_dir: &Path) -> std::io::Result<()> {
+    pub async fn tell_next(
+        &self,
+        (data, id): (&Path, TopicId),
+        memory_dir: &Path,
+        run: Run,
+    ) -> std::io::Result<()> {
         assert!(!memory_dir.as_os_str().is_empty(), "it is somewhere");
+        let before = self.runs.get(&id).map_or(&[][..], Vec::as_slice);
+        let files = self
+            .memories
+            .iter()
+            .map(|one| &one.path)
+            .chain(self.unusable.iter().map(|(path, _)| path));
+        let seen: Vec<Run> = files.filter_map(|path| Run::of(path)).collect();
+        let (older, latest) = before.split_at(before.len().saturating_sub(RUNS_UNSEEN_MAX));
+        let runs = older.iter().filter(|run| seen.contains(run)).chain(latest).chain([&run]);
+        let listed: String = runs.map(|run| format!("{run}\n")).collect();
+        runtime::fs::replace(&data.join(RUNS_FILE), listed.as_bytes()).await?;
         let (path, told) = (data.join(WHERE_FILE), memory_dir.as_os_str().as_bytes());
         match runtime::fs::read(&path).await {
             Ok(known) if known == told => return Ok(()),
@@ -161,44 +194,51 @@ impl LeftTails {
         runtime::fs::replace(&path, told).await
     }
 
-    fn among(memories: impl Iterator<Item = LeftMemory>, ids: &[TopicId], owner: &Path) -> Self {
-        let mut left = Self::default();
-        for memory in memories {
-            let damaged = Cell::new(0);
-            let is_whole = |label: &_| {
-                damaged.set(damaged.get() + usize::from(!is_label(label)));
-                is_label(label)
-            };
-            let Ok(chunks) = memory.chunks(is_whole) else { continue };
-            if memory.is_of(owner) {
-                left.damaged += damaged.get();
-            }
-            let is_old = memory.left_for() > ABANDONED_AFTER;
-            if chunks.is_empty() {
-                let _ = memory.remove();
-                continue;
-            }
-            // It may lie there for long.
-            let _ = memory.shrink(&chunks);
-            let number = left.memories.len();
-            let (mut is_ours, mut is_others) = (memory.is_of(owner), false);
-            for chunk in chunks {
-                let Some((directory, partition, slab)) = KeptSlab::of(&chunk) else { continue };
-                if ids.contains(&directory) {
-                    is_ours = true;
-                    left.slabs.entry(partition).or_default().push((number, chunk, slab));
-                } else {
-                    is_others = true;
-                }
-            }
-            if is_ours {
-                left.held.extend((is_others && !is_old).then_some(number));
-                left.memories.push(memory);
-            } else if is_old && runtime::fs::list(&memory.owner).is_err() {
-                let _ = memory.remove();
+    /// Whether a run of this broker has made that file.
+    #[must_use]
+    pub fn has_made(&self, memory: &Path) -> bool {
+        Run::of(memory).is_some_and(|run| self.runs.values().any(|runs| runs.contains(&run)))
+    }
+
+    fn look_at(&mut self, memory: LeftMemory, owner: &Path) {
+        let damaged = Cell::new(0);
+        let is_whole = |label: &_| {
+            damaged.set(damaged.get() + usize::from(!is_label(label)));
+            is_label(label)
+        };
+        let Ok(chunks) = memory.chunks(is_whole) else { return };
+        // Older versions name no run.
+        let run = Run::of(&memory.path);
+        let mut is_ours = self.has_made(&memory.path) || memory.is_of(owner);
+        if is_ours {
+            self.damaged += damaged.get();
+        }
+        let is_old = memory.left_for() > ABANDONED_AFTER;
+        // Damage stays until a start of its owner has told of it.
+        if chunks.is_empty() && (damaged.get() == 0 || is_old) {
+            let _ = memory.remove();
+            return;
+        }
+        // It may lie there for long.
+        let _ = memory.shrink(&chunks);
+        let (number, mut is_others) = (self.memories.len(), false);
+        for chunk in chunks {
+            let Some((directory, partition, slab)) = KeptSlab::of(&chunk) else { continue };
+            let runs = self.runs.get(&directory);
+            if runs.is_some_and(|runs| run.is_none_or(|run| runs.contains(&run))) {
+                is_ours = true;
+                self.slabs.entry(partition).or_default().push((number, chunk, slab));
+            } else {
+                self.of_copies += usize::from(runs.is_some());
+                is_others = true;
             }
         }
-        left
+        if is_ours {
+            self.held.extend((is_others && !is_old).then_some(number));
+            self.memories.push(memory);
+        } else if is_old && runtime::fs::list(&memory.owner).is_err() {
+            let _ = memory.remove();
+        }
     }
 
     /// What was left of a partition.
@@ -272,7 +312,8 @@ mod tests {
                 topic_id: TopicId([1; 16]),
                 partition: PartitionIndex(number),
             };
-            let cache = TailCache::lasting(0, memory, data).unwrap();
+            let runs = [(); 2].map(|()| Run::fresh());
+            let cache = TailCache::lasting(0, memory, data, Some(runs[0])).unwrap();
             for number in 0..2 {
                 let mut slab = cache.take_as(&ChunkWriter::with_capacity(SLAB_BYTES));
                 slab.append(b"records");
@@ -282,11 +323,23 @@ mod tests {
             }
             let dirs = [(data.to_owned(), TopicId::default())];
             runtime::fs::create_dir_all(data).unwrap();
-            // The second start ended before it took anything over.
-            for dir in [memory, Path::new("/elsewhere")] {
-                LeftTails::tell_next(data, dir).await.unwrap();
-            }
             let found = async || LeftTails::find(&dirs, None).await;
+            let tell = async |data, memory, run| {
+                found().await.tell_next((data, TopicId::default()), memory, run).await.unwrap();
+            };
+            // A copy from before has the directory's id, and takes nothing.
+            let copy = [(PathBuf::from("/copy"), TopicId::default())];
+            runtime::fs::create_dir_all(&copy[0].0).unwrap();
+            tell(&copy[0].0, memory, runs[1]).await;
+            let of_copy = LeftTails::find(&copy, None).await;
+            assert_eq!((of_copy.bytes(), of_copy.of_copies), (0, 2));
+            of_copy.forget_all_but(|_| false).unwrap();
+            tell(data, memory, runs[0]).await;
+            // Later starts ended before they took anything over.
+            for _ in 0..2 * RUNS_UNSEEN_MAX {
+                tell(data, Path::new("/elsewhere"), Run::fresh()).await;
+            }
+            assert_eq!(found().await.runs[&TopicId::default()].len(), RUNS_UNSEEN_MAX + 2);
             found().await.forget_all_but(|needed| needed == id(1)).unwrap();
             let left = found().await;
             assert_eq!([0, 1].map(|number| left.of(id(number)).len()), [0, 1]);
@@ -307,7 +360,7 @@ mod tests {
         };
         let found = |slabs: &[KeptSlab], position: usize, offset, epoch| {
             let position = 4096 + position as u32;
-            behind(slabs, Offset(0), position, Offset(offset), LeaderEpoch(epoch)).len() / len
+            behind(slabs, Offset(0), position, Offset(offset), LeaderEpoch(epoch)).0.len() / len
         };
         let whole = [slab(0, 0, len + 9), slab(0, len + 9, 3 * len)];
         assert_eq!(found(&whole, 0, 5, 2), 3);
@@ -321,5 +374,7 @@ mod tests {
         torn[len + 70] ^= 1;
         let torn = [KeptSlab { bytes: torn.into(), ..slab(0, 0, 1) }];
         assert_eq!(found(&torn, 0, 5, 2), 1);
+        let has_more = |slabs| behind(slabs, Offset(0), 4096, Offset(5), LeaderEpoch(2)).1;
+        assert_eq!([&torn[..], &whole, &whole[..1]].map(has_more), [true, false, false]);
     }
 }

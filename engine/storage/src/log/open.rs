@@ -35,6 +35,8 @@ pub struct Recovered {
     pub found_bytes: u64,
     /// Whether a torn end was cut off.
     pub was_torn: bool,
+    /// Whether memory had a whole batch behind its end that is damaged, or does not follow on it.
+    pub left_batches_behind: bool,
 }
 
 impl Log {
@@ -353,10 +355,10 @@ async fn recover_active(
         epoch: epochs.latest().unwrap_or(LeaderEpoch(i32::MIN)),
         gaps: false,
     };
-    let kept = &notes.kept;
-    let (found, kept_bytes) =
-        walk_with(kept, &path, &file, active.base, plan, &mut index, epochs).await?;
+    let (found, kept_bytes, has_more) =
+        walk_with(&notes.kept, &path, &file, active.base, plan, &mut index, epochs).await?;
     recovered.replayed_bytes += kept_bytes;
+    recovered.left_batches_behind = has_more;
     let Walked { end, log_end, rest_is_empty } = found;
     if log_end < notes.durable() {
         let what = "an acknowledged batch is missing or unreadable; what follows it was kept";
@@ -389,7 +391,8 @@ async fn recover_active(
     Ok(log_end)
 }
 
-/// Walks a segment to its end, and on through what memory has of it, which is written there first: so many bytes.
+/// Walks a segment to its end, and on through what memory has of it, which is written there first: so many bytes. And
+/// whether memory has more, which does not fit.
 async fn walk_with(
     kept: &[KeptSlab],
     path: &Path,
@@ -398,18 +401,18 @@ async fn walk_with(
     plan: Walk,
     index: &mut SegmentIndex,
     epochs: &mut LeaderEpochs,
-) -> Result<(Walked, u64), StorageError> {
+) -> Result<(Walked, u64, bool), StorageError> {
     let found = walk_into(path, file, segment, plan, index, epochs).await?;
     let epoch = epochs.latest().unwrap_or(plan.epoch);
-    let more = behind(kept, segment, found.end, found.log_end, epoch);
+    let (more, has_more) = behind(kept, segment, found.end, found.log_end, epoch);
     if more.is_empty() {
-        return Ok((found, 0));
+        return Ok((found, 0, has_more));
     }
     patch(file, path, u64::from(found.end), &more).await?;
     let rest = Walk { from: found.end, offset: found.log_end, epoch, ..plan };
     let walked = walk_into(path, file, segment, rest, index, epochs).await?;
     assert!(found.log_end <= walked.log_end, "a walk goes forward");
-    Ok((walked, more.len() as u64))
+    Ok((walked, more.len() as u64, has_more))
 }
 
 /// Fills the block in which the file ends with zeros. A write that made the file longer, and that a power cut undid but

@@ -45,13 +45,18 @@ impl TailCache {
     }
 
     /// As `new`, in memory under `dir` that outlives the process: what a log keeps there is safe from its end.
-    /// `owner` is where its data are.
+    /// `owner` is where its data are, and `run` what `LeftTails::tell_next` has noted there.
     ///
     /// # Errors
     /// There is no such memory, or not so much: one line.
-    pub fn lasting(bytes: usize, dir: &Path, owner: &Path) -> Result<Rc<Self>, String> {
+    pub fn lasting(
+        bytes: usize,
+        dir: &Path,
+        owner: &Path,
+        run: Option<left_memory::Run>,
+    ) -> Result<Rc<Self>, String> {
         assert!(!owner.as_os_str().is_empty(), "its owner has a data directory");
-        let memory = left_memory::make(dir, owner, bytes.max(4 * SLAB_BYTES));
+        let memory = left_memory::make(dir, owner, run, bytes.max(4 * SLAB_BYTES));
         let memory = memory.map_err(|error| format!("{}: {error}", dir.display()))?;
         Ok(Self::in_memory(bytes, Some(memory)))
     }
@@ -242,7 +247,7 @@ mod tests {
         let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
         let body = async {
             let dir = Path::new("/memory");
-            let cache = TailCache::lasting(0, dir, Path::new("/d")).unwrap();
+            let cache = TailCache::lasting(0, dir, Path::new("/d"), None).unwrap();
             let left = || {
                 left_memory::LeftMemory::find(dir, Path::new("/d"))[0]
                     .chunks(|_| true)
