@@ -61,6 +61,7 @@ impl Controller {
         let heard = self.heard.entry(id).or_default();
         heard.until_ms = self.now_ms + self.defaults.session_ms;
         heard.lives_until_ms = self.now_ms + self.defaults.session_ms / 2;
+        heard.has_all_disks = asked.offline_log_dirs.is_empty();
         heard.metadata_offset = asked.current_metadata_offset;
         self.lose_directories(id, &asked.offline_log_dirs);
         let known = self.state.brokers[&id].clone();

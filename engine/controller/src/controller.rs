@@ -46,6 +46,8 @@ pub(crate) struct Heard {
     pub(crate) until_ms: u64,
     /// Until then it surely lives: its last heartbeat is half a session old at most, and its connection has not ended.
     pub(crate) lives_until_ms: u64,
+    /// None of its directories has failed.
+    pub(crate) has_all_disks: bool,
     /// The last record that it has applied.
     pub(crate) metadata_offset: i64,
     /// It stops once all others know of the change before this offset.
@@ -58,6 +60,8 @@ pub struct Controller {
     pub(crate) defaults: Defaults,
     pub(crate) heard: BTreeMap<i32, Heard>,
     pub(crate) now_ms: u64,
+    /// By then this one has heard of every broker that lives.
+    pub(crate) hears_all_at_ms: u64,
     /// Offset behind the last record.
     end: i64,
     written: Vec<MetadataRecord>,
@@ -75,6 +79,7 @@ impl Controller {
             .map(|id| (*id, Heard { until_ms: now_ms + defaults.session_ms, ..Heard::default() }));
         let mut controller = Self {
             heard: heard.collect(),
+            hears_all_at_ms: now_ms + defaults.session_ms / 2,
             balance_at_ms: defaults.balance_every_ms.map(|every| now_ms + every),
             state,
             defaults,

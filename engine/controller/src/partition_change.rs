@@ -169,10 +169,13 @@ impl Controller {
     }
 
     /// A replica whose broker lives without the directory that had it: it begins empty. Nobody but an operator knows that the
-    /// old disk will not come back.
+    /// old disk will not come back. A broker that runs on with a failed one makes no such replica.
     fn on_new_disk(&self, partition: &PartitionRecord) -> Option<i32> {
+        let is_well = |id: &i32| {
+            self.is_active(*id) && self.heard.get(id).is_some_and(|one| one.has_all_disks)
+        };
         let mut all = partition.replicas.iter().zip(&partition.directories);
-        all.find(|(id, directory)| self.is_active(**id) && **directory != LOST).map(|(id, _)| *id)
+        all.find(|(id, directory)| is_well(id) && **directory != LOST).map(|(id, _)| *id)
     }
 
     /// Whether a broker can lead a partition now.

@@ -106,11 +106,15 @@ impl Controller {
         }
         let heard = self.heard.get(&asked.broker_id);
         let is_heard = heard.is_some_and(|heard| self.now_ms < heard.lives_until_ms);
+        let has_moved =
+            |known: &RegisterBrokerRecord| known.end_points != endpoints(&asked.listeners);
         if let Some(known) = self.state.brokers.get(&asked.broker_id)
             && known.incarnation_id != asked.incarnation_id
             && !known.fenced
             // With the directories of one that is silent it is that one, started again. Else it is another, or a copy of its disk.
-            && (known.log_dirs != asked.log_dirs || is_heard)
+            && (known.log_dirs != asked.log_dirs
+                || is_heard
+                || has_moved(known) && self.now_ms < self.hears_all_at_ms)
         {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }

@@ -236,6 +236,19 @@ fn a_copy_of_a_disk_does_not_take_the_place_of_a_broker_that_is_heard() {
         all.beat(1, |_| {});
     }
     assert_eq!(all.now(), before);
+    // The next controller has not heard it yet.
+    let (state, defaults) = (all.0.state().clone(), all.0.defaults.clone());
+    let mut next = Controller::new(state, all.0.end(), defaults, all.0.now_ms, 7);
+    let elsewhere = BrokerRegistrationRequest {
+        listeners: vec![RegisteredListener::default()],
+        ..copy.clone()
+    };
+    assert_eq!(
+        next.register(&elsewhere, CLUSTER).error_code,
+        ErrorCode::DuplicateBrokerRegistration.code()
+    );
+    next.on_time(next.now_ms + SESSION_MS / 2);
+    assert_eq!(next.register(&elsewhere, CLUSTER).error_code, 0);
     // Who was killed is not waited for.
     all.0.lose(1, all.epoch(1));
     assert_eq!(all.0.register(&copy, CLUSTER).error_code, 0);
@@ -243,21 +256,25 @@ fn a_copy_of_a_disk_does_not_take_the_place_of_a_broker_that_is_heard() {
 
 #[test]
 fn an_operator_has_a_new_disk_lead_if_no_old_one_can() {
+    let unclean =
+        ElectLeadersRequest { election_type: 1, topic_partitions: None, ..Default::default() };
     let elected = |old_one: Option<i32>| {
         let mut all = Cluster::new(3);
         [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
         all.start_with_another_directory(1, -1);
         old_one.into_iter().for_each(|id| all.start(id, 2, -1));
         assert_eq!(all.now().0, -1);
-        all.0.elect_leaders(&ElectLeadersRequest {
-            election_type: 1,
-            topic_partitions: None,
-            ..Default::default()
-        });
+        all.0.elect_leaders(&unclean);
         assert!(all.0.may_lead(all.partition(), all.now().0));
         (all.now().0, all.partition().leader_recovery_state)
     };
     assert_eq!(elected(None), (1, RECOVERING));
+    let mut all = Cluster::new(3);
+    [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
+    all.start_with_another_directory(1, -1);
+    all.beat(1, |beat| beat.offline_log_dirs = vec![directory(1)]);
+    all.0.elect_leaders(&unclean);
+    assert_eq!(all.now().0, -1, "its disk has failed, and was not replaced");
     assert_eq!(elected(Some(3)), (3, RECOVERING));
 }
 

@@ -24,7 +24,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// Since this level of `metadata.version` (3.7-IV2) controllers know directories.
 const KNOWN_SINCE: i16 = 17;
-const UNCLEAN: &str = "unclean.leader.election.enable";
 
 /// Whether the controllers know of directories at all.
 pub(crate) fn are_known(image: &MetadataImage) -> bool {
@@ -68,7 +67,7 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
 
 /// Replicas that are in another directory than the controllers know, with theirs. Of a partition that nobody leads nothing
 /// is told: a disk that was replaced has none of its records, and would be taken for one that may lead. Only one that was
-/// told as lost is told as back, if it has records or nobody counts on them; and any of a topic that allows unclean elections.
+/// told as lost is told as back, if it has records or nobody counts on them.
 fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)> {
     if !are_known(image) {
         return Vec::new();
@@ -76,8 +75,7 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
     let me = shard.node.id();
     let is_at = |hosted: &Rc<crate::partitions::hosted_partition::HostedPartition>| {
         let directory = hosted.log.home().id();
-        let topic = image.by_id.get(&hosted.id.topic_id)?;
-        let placed = topic.placed(hosted.id.partition.0)?;
+        let placed = image.by_id.get(&hosted.id.topic_id)?.placed(hosted.id.partition.0)?;
         let told = placed.directory_on(me);
         if hosted.log.is_offline() {
             // Of a directory that fails the heartbeats tell; but the controllers may take it for another one, after a move.
@@ -98,9 +96,7 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
         let is_counted_on = counted_on.iter().any(|ids| ids.contains(&me));
         let is_back = told == Some(LOST) && (hosted.log.log_end().0 > 0 || !is_counted_on);
         let is_told = told == Some(directory);
-        let may_lose = || topic.settings.get(UNCLEAN).is_some_and(|value| value == "true");
-        (!is_told && (placed.leader != NOBODY || is_back || may_lose()))
-            .then_some((hosted.id, directory))
+        (!is_told && (placed.leader != NOBODY || is_back)).then_some((hosted.id, directory))
     };
     shard.all_hosted().iter().filter_map(is_at).take(AT_A_TIME).collect()
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::StorageError;
 use storage::directory::log_manager::Refusal;
+use wire::metadata_records::UNASSIGNED;
 
 /// What could not be begun anew is tried again after this long.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -24,7 +25,12 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
         // What is on a disk that is away may come back with it.
         if shard.node.dirs.iter().all(|dir| !dir.health.is_offline()) {
             for Refusal { id, error } in shard.logs.refusals() {
-                if is_lost(&error) {
+                if is_lost(&error) && is_to_lead_empty(&image, id, shard.node.id()) {
+                    warning!(
+                        "partition {id}, whose disk is gone, begins empty: it was elected uncleanly"
+                    );
+                    try_to_renew(&shard, id).await;
+                } else if is_lost(&error) {
                     renew_if_spared(&shard, id, "could not be opened").await;
                 }
             }
@@ -56,6 +62,14 @@ async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
 /// Whether nothing but a copy brings a partition back.
 fn is_lost(error: &StorageError) -> bool {
     !error.is_passing() && !matches!(error, StorageError::Offline)
+}
+
+/// Whether somebody has had this broker elected for a partition that is in none of its directories.
+fn is_to_lead_empty(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
+    let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+    placed.is_some_and(|one| {
+        one.leader == me && one.is_recovering && one.directory_on(me) == Some(UNASSIGNED)
+    })
 }
 
 /// Who leads a partition without counting on what this broker has of it.
