@@ -95,6 +95,12 @@ async fn serve_until(
     ready: Ready<'_>,
 ) -> Result<(), String> {
     if let Some(here) = &mut config.controller {
+        // log.dirs may be in another order than when it was made.
+        if config.set.get("metadata.log.dir").is_none_or(|dir| dir.is_empty())
+            && let Some(dir) = config.data_dirs.iter().find(|dir| quorum::has_log_in(dir))
+        {
+            here.dir.clone_from(dir);
+        }
         let is_alone = here.servers.is_empty();
         here.connections_max = open_files::of_controller(means.open_files, is_alone);
         if !is_alone {

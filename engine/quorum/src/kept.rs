@@ -11,6 +11,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const NAME: &str = "controller.json";
+
+/// Whether a controller has its log under this directory.
+#[must_use]
+pub fn has_log_in(dir: &Path) -> bool {
+    fs::list(&dir.join(crate::files::LOG_DIR))
+        .is_ok_and(|names| names.iter().any(|name| name == NAME))
+}
 /// The last field: the checksum of all bytes before this.
 const SEAL: &str = ",\n  \"crc32c\": ";
 

@@ -26,6 +26,7 @@ mod visitors;
 mod voters;
 
 pub use controller::Defaults;
+pub use kept::has_log_in;
 pub use node::{Handle, Settings, Tell};
 pub use serve::run;
 pub use survivor::Survivor;

@@ -403,38 +403,61 @@ fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
 #[test]
 fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up() {
     let mut cluster = Cluster::new();
-    cluster.start();
-    let mut leader = cluster.with_topic_on(&[3], "1");
-    let address = format!("127.0.0.1:{}", cluster.brokers[2]);
-    let by_setting = ["config", "set", "topic", "t", "unclean.leader.election.enable=true"];
-    for gives_up in [&["cluster", "elect-leaders", "--unclean", "t"][..], &by_setting] {
-        write_until(&mut leader, ErrorCode::None, &[3]);
-        cluster.until_done(&["restart-check", "3"]);
-        cluster.kill_one(2);
-        std::fs::remove_dir_all(cluster.dir.path().join("2")).unwrap();
-        cluster.nodes[2] = cluster.start_one(2);
+    let mut controller = cluster.command_with(0, &cluster.controllers[..1]);
+    cluster.nodes.push(controller.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    let disks = ["a", "b"].map(|name| cluster.dir.path().join(name));
+    let address = format!("127.0.0.1:{}", cluster.brokers[1]);
+    let start = |cluster: &Cluster| {
+        let join = format!("--join=127.0.0.1:{}", cluster.controllers[0]);
+        let dirs = format!("--log.dirs={},{}", disks[0].display(), disks[1].display());
+        let mut broker =
+            weir(&[&join, "--node.id=2", "--weir.shards=1", &dirs, "--listeners", &address]);
+        broker.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+    };
+    cluster.nodes.push(start(&cluster));
+    let mut leader = cluster.with_topic_on(&[2], "1");
+    // The disk that has it, and then all of them.
+    for are_all_lost in [false, true] {
+        write_until(&mut leader, ErrorCode::None, &[2]);
+        let has_it =
+            |disk: &&std::path::PathBuf| disk.join("partitions").read_dir().unwrap().count() > 0;
+        // Controllers know where it is a moment after it is there.
+        std::thread::sleep(Duration::from_secs(1));
+        cluster.signal(1, "TERM");
+        assert!(cluster.nodes[1].wait().unwrap().success());
+        cluster.kill_one(1);
+        let lost = disks.iter().filter(|disk| are_all_lost || has_it(disk));
+        lost.for_each(|disk| std::fs::remove_dir_all(disk).unwrap());
+        cluster.nodes[1] = start(&cluster);
         let rows = |what: &[&str]| -> Vec<Value> {
             serde_json::from_str(&cluster.does(&[what, &["--format", "json"]].concat()).1)
                 .unwrap_or_default()
         };
-        cluster.until(|_| (rows(&["partitions", "--offline"]).len() == 1).then_some(()));
         cluster
-            .until(|_| rows(&["brokers"]).get(2).filter(|row| row["state"] == "serves").map(drop));
+            .until(|_| rows(&["brokers"]).get(1).filter(|row| row["state"] == "serves").map(drop));
         assert_eq!(rows(&["partitions", "--offline"]).len(), 1, "nobody has given them up");
-        cluster.until(|_| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
-            command
-                .args(gives_up)
-                .args(["-b", &address])
-                .output()
-                .ok()
-                .filter(|ran| ran.status.success())
-        });
+        cluster.until_done(&["elect-leaders", "--unclean", "t"]);
         leader = Client::connect(&address).patient();
         let first =
             cluster.until(|_| leader.produce("t", -1, &batch(1, 100)).filter(|told| told.0 == 0));
         assert_eq!(first, (0, 0));
     }
+}
+
+#[test]
+fn a_controller_finds_its_log_whatever_the_order_of_log_dirs() {
+    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let listeners = free_ports().map(|port| format!("127.0.0.1:{port}"));
+    let [broker, controller] = &listeners;
+    let listeners = format!("--listeners={broker},CONTROLLER://{controller}");
+    for [first, second] in [["a", "b"], ["b", "a"]] {
+        let dirs = format!("--log.dirs={0}/{first},{0}/{second}", dir.path().display());
+        let mut node = Heard::start(&[BEGINS[0], BEGINS[1], &dirs, &listeners, "--weir.shards=1"])
+            .until_it_says(" serves 127");
+        runtime::process::terminate(node.0.id());
+        assert!(node.0.wait().unwrap().success());
+    }
+    assert!(!dir.path().join("b/__cluster_metadata-0").exists());
 }
 
 #[test]
@@ -461,13 +484,7 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     cluster.until(|_| says(&drain[..4]).contains("1 partitions are on their way").then_some(()));
     let _ = (first.kill(), first.wait());
     assert!(is_throttled());
-    let second = admin(&drain).spawn().unwrap();
-    for broker in ["1", "2", "3"] {
-        let rates =
-            ["leader", "follower"].map(|of| format!("{of}.replication.throttled.rate=100000000"));
-        says(&["config", "set", "broker", broker, &rates[0], &rates[1]]);
-    }
-    let ran = second.wait_with_output().unwrap();
+    let ran = admin(&[&drain[..6], &["100000000"]].concat()).output().unwrap();
     let said = String::from_utf8(ran.stdout).unwrap();
     assert!(ran.status.success() && said.contains("broker 3: 0 replicas"), "{said}");
     cluster.until(|_| (!is_throttled()).then_some(()));

@@ -82,13 +82,13 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     moves.retain(|one| {
         plan.iter().all(|new| (&new.topic, new.partition) != (&one.topic, one.partition))
     });
-    if !plan.is_empty() {
-        reassign::execute(cluster, &plan, None, asked.throttle).await?;
-    }
     moves.extend(plan);
     if !moves.is_empty() {
+        reassign::execute(cluster, &moves, None, asked.throttle).await?;
         reassign::until_done(cluster, &moves).await?;
-        elections::elect(cluster, Vec::new(), false).await?;
+        if let Err(why) = elections::elect(cluster, Vec::new(), false).await {
+            tell(&format!("not all are led by their first replica: {why}"));
+        }
     }
     let throttled = throttle::of_plans(cluster).await?;
     reassign::end_throttle(cluster, throttled.iter()).await?;
@@ -98,7 +98,7 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     }
     if let Some((id, left)) = counts.iter().find(|(id, _)| asked.without.contains(id)) {
         return Err(format!(
-            "broker {id} has {left} replicas still, and may not go: see `weir cluster reassign verify`, and run this again"
+            "broker {id} has {left} replicas still, and may not go: `weir cluster reassign verify` shows what is being copied to it, and `cancel` ends that"
         ));
     }
     let voters = quorum(cluster).await?.map_or(Vec::new(), |quorum| quorum.current_voters);
