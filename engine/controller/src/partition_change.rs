@@ -8,7 +8,7 @@ use crate::state::{AS_BEFORE, NOBODY};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::TopicId;
 use wire::metadata_records::{
-    LOST, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
+    LOST, MIGRATING, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
 };
 
 /// The leader was not in sync when it was elected, and is yet to say that it has begun anew.
@@ -155,7 +155,7 @@ impl Controller {
         };
         if !self.holds(after, leader) {
             let place = after.replicas.iter().position(|id| *id == leader);
-            after.directories[place.expect("a replica leads")] = UNASSIGNED;
+            after.directories[place.expect("a replica leads")] = MIGRATING;
         }
         after.leader = leader;
         after.isr = vec![leader];

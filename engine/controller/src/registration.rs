@@ -106,6 +106,8 @@ impl Controller {
         }
         let heard = self.heard.get(&asked.broker_id);
         let is_heard = heard.is_some_and(|heard| self.now_ms < heard.lives_until_ms);
+        // The only controller has just begun in the very process that asks.
+        let is_beside = self.state.controllers.keys().eq([&asked.broker_id]);
         let has_moved =
             |known: &RegisterBrokerRecord| known.end_points != endpoints(&asked.listeners);
         if let Some(known) = self.state.brokers.get(&asked.broker_id)
@@ -114,7 +116,7 @@ impl Controller {
             // With the directories of one that is silent it is that one, started again. Else it is another, or a copy of its disk.
             && (known.log_dirs != asked.log_dirs
                 || is_heard
-                || has_moved(known) && self.now_ms < self.hears_all_at_ms)
+                || !is_beside && has_moved(known) && self.now_ms < self.hears_all_at_ms)
         {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }

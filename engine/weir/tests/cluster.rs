@@ -445,6 +445,21 @@ fn the_only_replica_leads_again_on_a_new_disk_once_somebody_gives_its_records_up
 }
 
 #[test]
+fn the_only_replica_is_kept_if_it_is_damaged_though_it_is_elected_as_the_last() {
+    let mut broker = alone_with_a_record();
+    runtime::process::terminate(broker.child.id());
+    assert!(broker.child.wait().unwrap().success());
+    let partition = broker.dir.path().join("partitions").read_dir().unwrap().next().unwrap();
+    let segment = partition.unwrap().path().join("00000000000000000000.log");
+    std::fs::write(&segment, "what is left").unwrap();
+    broker.kill_and_start_with(&BEGINS);
+    broker.kill_and_start_again();
+    // Nothing tells that it has looked at its refused partitions.
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(std::fs::read(&segment).unwrap(), b"what is left");
+}
+
+#[test]
 fn a_controller_finds_its_log_whatever_the_order_of_log_dirs() {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let listeners = free_ports().map(|port| format!("127.0.0.1:{port}"));

@@ -9,6 +9,9 @@ use crate::primitives::{Field, Reader, Version};
 use model::TopicId;
 use model::varint::put_unsigned;
 
+/// The directory of a replica from before directories were known (KIP-858). Weir's controllers also give it to a replica that
+/// an operator has elected without its disk.
+pub const MIGRATING: TopicId = TopicId::ZERO;
 /// The directory of a replica that has told none (KIP-858).
 pub const UNASSIGNED: TopicId = TopicId([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 /// Directories below this one stand for none in particular; this one for one that is lost.

@@ -12,8 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::StorageError;
-use storage::directory::log_manager::Refusal;
-use wire::metadata_records::UNASSIGNED;
+use wire::metadata_records::MIGRATING;
 
 /// What could not be begun anew is tried again after this long.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -24,13 +23,14 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
         let image = shard.image();
         // What is on a disk that is away may come back with it.
         if shard.node.dirs.iter().all(|dir| !dir.health.is_offline()) {
-            for Refusal { id, error } in shard.logs.refusals() {
-                if is_lost(&error) && is_to_lead_empty(&image, id, shard.node.id()) {
+            for refusal in shard.logs.refusals() {
+                let id = refusal.id;
+                if refusal.is_nowhere() && is_to_lead_empty(&image, id, shard.node.id()) {
                     warning!(
                         "partition {id}, whose disk is gone, begins empty: it was elected uncleanly"
                     );
                     try_to_renew(&shard, id).await;
-                } else if is_lost(&error) {
+                } else if is_lost(&refusal.error) {
                     renew_if_spared(&shard, id, "could not be opened").await;
                 }
             }
@@ -68,7 +68,7 @@ fn is_lost(error: &StorageError) -> bool {
 fn is_to_lead_empty(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
     let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
     placed.is_some_and(|one| {
-        one.leader == me && one.is_recovering && one.directory_on(me) == Some(UNASSIGNED)
+        one.leader == me && one.is_recovering && one.directory_on(me) == Some(MIGRATING)
     })
 }
 

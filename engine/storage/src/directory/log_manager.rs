@@ -80,6 +80,17 @@ pub struct Refusal {
     pub error: StorageError,
 }
 
+impl Refusal {
+    /// Whether no directory has anything of it.
+    #[must_use]
+    pub fn is_nowhere(&self) -> bool {
+        matches!(&self.error, StorageError::Unusable(why) if why == NOWHERE)
+    }
+}
+
+const NOWHERE: &str = "no directory of log.dirs that can be read holds it; bring the missing one back, restore it from a \
+                       backup, or delete the topic";
+
 struct Refused {
     settings: LogSettings,
     /// The directory it is in, by number; `None`: in none.
@@ -279,12 +290,7 @@ impl LogManager {
             }
             None => {
                 self.carry_everywhere(id, found);
-                let error = StorageError::Unusable(
-                    "no directory of log.dirs that can be read holds it; bring the missing one back, restore it \
-                     from a backup, or delete the topic"
-                        .into(),
-                );
-                (Err(error), PartitionNotes::default())
+                (Err(StorageError::Unusable(NOWHERE.into())), PartitionNotes::default())
             }
         }
     }
