@@ -135,6 +135,8 @@ pub struct LeftTails {
     pub of_copies: usize,
     /// By directory id.
     runs: BTreeMap<TopicId, Vec<Run>>,
+    /// Directories whose runs cannot be read: any may be theirs.
+    unread: Vec<TopicId>,
 }
 
 impl LeftTails {
@@ -151,7 +153,11 @@ impl LeftTails {
         assert!(!data.is_empty(), "a broker has a data directory");
         let mut left = Self::default();
         for (dir, id) in data {
-            let listed = runtime::fs::read(&dir.join(RUNS_FILE)).await.unwrap_or_default();
+            let listed = runtime::fs::read(&dir.join(RUNS_FILE)).await;
+            if listed.as_ref().is_err_and(|why| why.kind() != std::io::ErrorKind::NotFound) {
+                left.unread.push(*id);
+            }
+            let listed = listed.unwrap_or_default();
             let runs = String::from_utf8_lossy(&listed).lines().filter_map(Run::parse).collect();
             left.runs.insert(*id, runs);
         }
@@ -174,6 +180,9 @@ impl LeftTails {
         run: Run,
     ) -> std::io::Result<()> {
         assert!(!memory_dir.as_os_str().is_empty(), "it is somewhere");
+        if self.unread.contains(&id) {
+            return Err(std::io::Error::other(format!("{RUNS_FILE} cannot be read")));
+        }
         let before = self.runs.get(&id).map_or(&[][..], Vec::as_slice);
         let files = self
             .memories
@@ -224,7 +233,8 @@ impl LeftTails {
         let (number, mut is_others) = (self.memories.len(), false);
         for chunk in chunks {
             let Some((directory, partition, slab)) = KeptSlab::of(&chunk) else { continue };
-            let runs = self.runs.get(&directory);
+            let (runs, run) =
+                (self.runs.get(&directory), run.filter(|_| !self.unread.contains(&directory)));
             if runs.is_some_and(|runs| run.is_none_or(|run| runs.contains(&run))) {
                 is_ours = true;
                 self.slabs.entry(partition).or_default().push((number, chunk, slab));
