@@ -336,7 +336,7 @@ settings! {
     "leader.imbalance.check.interval.seconds" = "300", Long("S", 1, 1 << 40),
     "How often it does";
     "metadata.log.dir" = "", Text("DIR"),
-    "Where a controller keeps its log; empty: the first of log.dirs";
+    "Where a controller keeps its log; empty: the one of log.dirs that has it, or else the first";
     "metadata.log.max.record.bytes.between.snapshots" = "20971520", Long("BYTES", 4096, 1 << 40),
     "A controller's log that has grown by so much is written anew, shorter";
     "inter.broker.listener.name" = "", Text("NAME"),

@@ -45,7 +45,7 @@ impl Survivor {
         };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
             format!(
-                "{}: no controller of a cluster was here; name its metadata.log.dir, or else the first of its log.dirs",
+                "{}: no controller of a cluster was here; name its metadata.log.dir, or else the one of its log.dirs that has __cluster_metadata-0",
                 dir.display()
             )
         })?;

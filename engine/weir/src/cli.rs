@@ -153,7 +153,7 @@ fn decide_alone_command() -> Command {
                 .value_name("DIR")
                 .required(true)
                 .value_parser(clap::value_parser!(PathBuf))
-                .help("The controller's metadata.log.dir, or else the first of its log.dirs"),
+                .help("The controller's metadata.log.dir, or else the one of its log.dirs that has __cluster_metadata-0"),
         )
 }
 

@@ -90,8 +90,16 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
             tell(&format!("not all are led by their first replica: {why}"));
         }
     }
-    let throttled = throttle::of_plans(cluster).await?;
-    reassign::end_throttle(cluster, throttled.iter()).await?;
+    if asked.throttle.is_some() {
+        let left = throttle::of_plans(cluster).await?;
+        if !left.is_empty() {
+            tell(&format!(
+                "throttles of earlier moves end where nothing moves any more: {}",
+                left.join(", ")
+            ));
+        }
+        reassign::end_throttle(cluster, left.iter()).await?;
+    }
     let counts = counts(cluster).await?;
     for broker in brokers.iter().map(|one| one.broker_id) {
         print(&format!("broker {broker}: {} replicas\n", counts.get(&broker).unwrap_or(&0)));

@@ -172,8 +172,8 @@ pub(super) async fn check(
             None => Vec::new(),
         };
         let mut all = all_partitions(cluster, Vec::new()).await?;
-        // A shadow is never in sync, and was never counted on.
-        for (id, shadows) in reassign::to_shadows(cluster, &brokers).await? {
+        // A shadow is never in sync, and was never counted on. If no controller tells of them, all are waited for.
+        for (id, shadows) in reassign::to_shadows(cluster, &brokers).await.unwrap_or_default() {
             all.entry(id).and_modify(|one| one.replica_nodes.retain(|id| !shadows.contains(id)));
         }
         let reasons = [partitions_at_risk(node, &all), of_controllers].concat();
