@@ -532,16 +532,13 @@ fn faults_not_made(found: &Found<'_>) -> Vec<String> {
     found.faults.iter().filter_map(why).chain(left).collect()
 }
 
-/// Faults are made one after the other, and one is over when its broker serves again.
+/// A fault waits until the broker of the one before serves again, and until it is known whom it meets.
 fn faults_made_late(found: &Found<'_>) -> Vec<String> {
     let mut due: Vec<f64> = found.args.fault.iter().map(|fault| fault.at().as_secs_f64()).collect();
     due.sort_by(f64::total_cmp);
     let late = found.faults.iter().zip(due).map(|(fault, at)| (fault, fault.began_s - at));
     let told = |(fault, late_s): (&FaultFound, f64)| {
-        format!(
-            "fault {} began {late_s:.1} s late: the cluster had not got over the one before",
-            fault.fault
-        )
+        format!("fault {} began {late_s:.1} s late", fault.fault)
     };
     late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(told).collect()
 }
