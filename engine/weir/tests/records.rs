@@ -334,6 +334,20 @@ fn a_copy_of_a_directory_neither_takes_nor_destroys_what_the_original_has_in_mem
 }
 
 #[test]
+fn what_memory_has_is_taken_over_though_the_list_of_runs_cannot_be_read() {
+    let mut broker = Broker::start(&["--weir.tail.shared", "/dev/shm"]);
+    let (mut client, good) =
+        (broker.client(), made(&rec(0, 0, Some(b"k"), &[7; 500]), 1, now(), now(), 0));
+    create(&mut client, "t", &[]);
+    let runs = broker.dir.path().join("memory-runs");
+    std::fs::remove_file(&runs).unwrap();
+    std::fs::create_dir(&runs).unwrap();
+    (0..3).for_each(|offset| assert_eq!(client.produce("t", 1, &good), Some((0, offset))));
+    broker.kill_and_start_again();
+    assert_eq!(broker.client().produce("t", -1, &good), Some((0, 3)));
+}
+
+#[test]
 fn without_memory_that_lasts_it_starts_and_loses_nothing() {
     // None, missing, no tmpfs, not to be written.
     for dir in ["", "/dev/shm/weir-has-no-such-directory", ".", "/proc"] {
