@@ -41,13 +41,17 @@ pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
 pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
     let known = shard.membership.controller.borrow().clone();
     if let Some(address) = known {
-        match Connection::open(&address, &settings(shard)).await {
-            Ok(connection) => return Ok(connection),
-            Err(_) => forget(shard),
+        match describe(shard, &address).await {
+            Ok((connection, told)) if is_own(shard, &told.cluster_id) => return Ok(connection),
+            _ => forget(shard),
         }
     }
-    let (address, _) = find(shard).await?;
-    let connection = Connection::open(&address, &settings(shard)).await?;
+    let (address, cluster_id) = find(shard).await?;
+    let (connection, told) = describe(shard, &address).await?;
+    // Who is named may be gone, and another program there. Most requests name no cluster: it would decide them.
+    if told.cluster_id != cluster_id {
+        return Err(format!("{address} is no controller of cluster {cluster_id} any more"));
+    }
     *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
     Ok(connection)
@@ -144,7 +148,11 @@ fn is_own(shard: &Shard, cluster_id: &str) -> bool {
     shard.node.member_of.get().is_none_or(|own| own == cluster_id)
 }
 
-async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
+/// A connection to a controller, and what it says of its cluster.
+async fn describe(
+    shard: &Shard,
+    server: &str,
+) -> Result<(Connection, DescribeClusterResponse), String> {
     let mut connection = Connection::open(server, &settings(shard)).await?;
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let told: DescribeClusterResponse = connection.ask(&asked).await?;
@@ -155,6 +163,11 @@ async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
              controller.quorum.bootstrap.servers"
         ));
     }
+    Ok((connection, told))
+}
+
+async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
+    let (_, told) = describe(shard, server).await?;
     if told.brokers.is_empty() {
         return Err(format!(
             "{server} knows of no controller: if that stays so, the cluster's metadata.version is below 3.7-IV0; raise it \

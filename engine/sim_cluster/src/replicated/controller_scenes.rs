@@ -66,7 +66,11 @@ fn no_cluster_begins_over_the_records_of_one_whose_metadata_is_away() {
 
 #[test]
 fn brokers_pass_over_a_node_that_has_begun_another_cluster() {
-    let mut run = calmed(Run::new(0, true));
+    // In some of these it was the active controller, and the others still name it.
+    (0..5).for_each(|run| pass_over_the_first(calmed(Run::new(8 * run, true))));
+}
+
+fn pass_over_the_first(mut run: Run) {
     run.world.kill(run.members[0].machine);
     ["/data", "/metadata"].iter().for_each(|dir| run.members[0].disk.lose(Path::new(dir)));
     run.settings = vec![("controller.quorum.bootstrap.servers", all_at(1, PORT))];
