@@ -101,11 +101,8 @@ async fn serve_until(
         {
             here.dir.clone_from(dir);
         }
-        let is_alone = here.servers.is_empty();
-        here.connections_max = open_files::of_controller(means.open_files, is_alone);
-        if !is_alone {
-            means.open_files -= here.connections_max as u64;
-        }
+        here.connections_max = open_files::of_controller(means.open_files);
+        means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
     }
     if config.controller.is_some() && config.member.is_none() {
         return serve_controller(&config, stop, ready).await;

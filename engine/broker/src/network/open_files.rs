@@ -12,7 +12,7 @@ const RESERVED: usize = 64;
 const RESERVED_OF_SHARD: usize = 16;
 /// With fewer there is no point in serving.
 const SHARE_MIN: usize = 16;
-/// Brokers have some three connections to each controller.
+/// A broker has some three connections to the active controller, and one more for each of its shards.
 const OF_CONTROLLER_MAX: u64 = 2_000;
 /// Below this a start says that the limit is low.
 pub(crate) const LIMIT_IS_LOW: u64 = 4096;
@@ -28,13 +28,9 @@ pub(crate) struct OpenFiles {
 /// One connection's place; given back when dropped.
 pub(crate) struct ConnectionPlace(Arc<OpenFiles>);
 
-/// Connections of a controller in this process, of so many files. One that `is_alone` has those of its own broker, which are
-/// among the reserved.
-pub(crate) fn of_controller(limit: u64, is_alone: bool) -> usize {
-    match is_alone {
-        true => SHARE_MIN,
-        false => (limit / 8).clamp(SHARE_MIN as u64, OF_CONTROLLER_MAX) as usize,
-    }
+/// Connections of a controller in this process, of so many files. Also one that begins alone may get many brokers.
+pub(crate) fn of_controller(limit: u64) -> usize {
+    (limit / 8).clamp(SHARE_MIN as u64, OF_CONTROLLER_MAX) as usize
 }
 
 /// Neither logs nor connections.

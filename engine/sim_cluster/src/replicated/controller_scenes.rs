@@ -378,3 +378,19 @@ fn the_active_controller_tells_the_levels_of_features() {
     let is_told = |name| told.features.iter().any(|one| one.name == name);
     assert!(is_told("metadata.version") && is_told("kraft.version"));
 }
+
+#[test]
+fn a_controller_that_begins_alone_has_room_for_the_brokers_that_join() {
+    let mut run = Run::new(0, true);
+    run.settings = vec![("controller.quorum.bootstrap.servers", String::new())];
+    run.start(1);
+    run.world.run_for(Duration::from_secs(2));
+    let mut peers: Vec<Peer> = (0..100).map(|_| run.controller_of(1)).collect();
+    run.visit(async move |_| {
+        for at in (0..100).chain(0..100) {
+            let told: Option<ApiVersionsResponse> =
+                peers[at].ask(&ApiVersionsRequest::default(), 4).await;
+            assert!(told.is_some(), "connection {at} was closed");
+        }
+    });
+}
