@@ -236,7 +236,9 @@ pub fn apply(
             let asked = change.value.clone().unwrap_or_default();
             let asked: Vec<&str> = asked.split(',').map(str::trim).collect();
             let mut words: Vec<&str> = before.split(',').map(str::trim).collect();
-            words.retain(|word| !word.is_empty() && !asked.contains(word));
+            // Both may name thousands of replicas.
+            let named: BTreeSet<&str> = asked.iter().copied().collect();
+            words.retain(|word| !word.is_empty() && !named.contains(word));
             if operation == APPEND {
                 words.extend(asked);
             }

@@ -3,7 +3,7 @@
 
 use crate::duration::duration_ms;
 use model::TopicName;
-use model::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SETTING_BYTES_MAX};
+use model::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
 
 /// One topic setting.
 pub struct TopicSetting {
@@ -242,9 +242,11 @@ pub fn setting(name: &str) -> Result<&'static TopicSetting, String> {
 /// There is no such setting, or it has no such value; one line.
 pub fn read(name: &str, value: &str) -> Result<String, String> {
     let value_is = setting(name)?;
-    if value.len() > SETTING_BYTES_MAX {
-        let bytes = value.len();
-        return Err(format!("{name}: a value of {bytes} bytes; {SETTING_BYTES_MAX} at most"));
+    // A throttled move names every replica of the topic. Apache Kafka has the same limit.
+    let is_of_replicas = matches!(value_is.kind, Kind::Replicas);
+    let bytes_max = if is_of_replicas { STRING_BYTES_MAX } else { SETTING_BYTES_MAX };
+    if value.len() > bytes_max {
+        return Err(format!("{name}: a value of {} bytes; {bytes_max} at most", value.len()));
     }
     value_is.kind.read(value).map_err(|why| format!("{name}={value}: {why}"))
 }
@@ -321,6 +323,19 @@ pub(crate) fn default_name(topic_setting: &'static str) -> Option<&'static str> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_replica_of_a_topic_of_a_thousand_partitions_can_be_throttled() {
+        let all = |partitions: i32| {
+            let replicas = (0..3 * partitions).map(|n| format!("{}:{}", n / 3, 1001 + n % 3));
+            replicas.collect::<Vec<_>>().join(",")
+        };
+        let name = "leader.replication.throttled.replicas";
+        assert_eq!(read(name, &all(1_000)), Ok(all(1_000)));
+        assert!(read(name, &all(2_000)).unwrap_err().ends_with("32767 at most"));
+        let long = " ".repeat(SETTING_BYTES_MAX) + "delete";
+        assert!(read("cleanup.policy", &long).unwrap_err().ends_with("4096 at most"));
+    }
 
     #[test]
     fn what_others_have_set_is_obeyed_as_nearly_as_can_be() {

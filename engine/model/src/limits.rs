@@ -25,7 +25,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Longest string of the protocol, in bytes: older versions give its length in 16 bits (Kafka refuses longer ones in
 /// all versions).
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
-/// Longest value of a topic's setting, in bytes.
+/// Longest value of a setting, in bytes. A list of throttled replicas may have [`STRING_BYTES_MAX`].
 pub const SETTING_BYTES_MAX: usize = 4096;
 /// Most partitions one topic may be created with here.
 pub const PARTITIONS_PER_TOPIC_MAX: i32 = 100_000;
