@@ -5,6 +5,7 @@ use crate::formation::settings;
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, key};
 use client::{Connection, within};
+use controller::Controller;
 use model::{ErrorCode, TopicId};
 use runtime::{clock, timer};
 use std::time::Duration;
@@ -23,6 +24,14 @@ type Refusal = (ErrorCode, String);
 
 fn not_leader() -> Refusal {
     (ErrorCode::NotLeaderOrFollower, "another controller is active".to_owned())
+}
+
+/// Gives an answer that rests on who votes and changes nothing, once it is certain that nobody else decides meanwhile.
+async fn confirmed(node: &Node, answer: Result<(), Refusal>) -> Result<(), Refusal> {
+    match node.decide(Controller::confirm) {
+        Some(((), end)) if node.until_committed(end).await => answer,
+        _ => Err(not_leader()),
+    }
 }
 
 /// Has others vote, as `with` makes of those who do.
@@ -46,10 +55,10 @@ async fn change(
         }
     }
     let (_, voters) = node.voters();
-    let new = with(voters.clone())?;
-    if new == voters {
-        return Ok(());
-    }
+    let new = match with(voters.clone()) {
+        Ok(new) if new != voters => new,
+        unchanged => return confirmed(node, unchanged.map(drop)).await,
+    };
     if new.is_empty() {
         return Err((ErrorCode::InvalidRequest, "the last controller keeps its vote".to_owned()));
     }
@@ -102,17 +111,31 @@ pub(crate) async fn add(node: &Node, asked: &AddRaftVoterRequest) -> AddRaftVote
     AddRaftVoterResponse { error_code, error_message, ..Default::default() }
 }
 
-async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Refusal> {
-    let patience = Duration::from_millis(timeout_ms.max(0) as u64).min(WITHIN_MAX);
-    let until = clock::now() + patience;
-    let (_, voters) = node.voters();
-    let before = voters.into_iter().find(|voter| voter.id == new.id);
-    if let Some(before) = &before {
-        let votes = before.key().is(&new.key());
+/// The voters without the disk that a controller had before, which must be gone.
+fn without_former(
+    node: &Node,
+    new: &VoterAt,
+    mut voters: Vec<VoterAt>,
+) -> Result<Vec<VoterAt>, Refusal> {
+    if let Some(place) = voters.iter().position(|voter| voter.id == new.id) {
+        let votes = voters.remove(place).key().is(&new.key());
         if votes || node.hears(new.id) {
             let what = if votes { "has a vote" } else { "lives, with another disk" };
             return Err((ErrorCode::DuplicateVoter, format!("controller {} {what}", new.id)));
         }
+    }
+    Ok(voters)
+}
+
+async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Refusal> {
+    let patience = Duration::from_millis(timeout_ms.max(0) as u64).min(WITHIN_MAX);
+    let until = clock::now() + patience;
+    let asked_under = node.leader();
+    if asked_under.0 != node.settings.node_id {
+        return Err(not_leader());
+    }
+    if let Err(refusal) = without_former(node, &new, node.voters().1) {
+        return confirmed(node, Err(refusal)).await;
     }
     // Others are to reach it, or it could never lead, and its vote would count for nothing.
     let reached = within(ANSWERS_WITHIN, Connection::open(&new.address(), &settings(node))).await;
@@ -120,24 +143,23 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         let why = format!("controller {} is not reached at {}", new.id, new.address());
         return Err((ErrorCode::RequestTimedOut, why));
     }
-    // With a vote of one who has nothing yet a majority may be nobody.
-    let end = node.log.borrow().end().offset;
+    // With a vote of one who has nothing yet, or is gone, a majority may be nobody. Only who fetches now has a new record.
+    let ((), end) = node.decide(Controller::confirm).ok_or_else(not_leader)?;
     let has_all = || {
+        if node.leader() != asked_under {
+            return Some(Err(not_leader()));
+        }
         let seen = node.seen.borrow();
         let seen = seen.get(&(new.id, new.directory_id));
-        seen.is_some_and(|seen| seen.end >= end).then_some(())
+        seen.is_some_and(|seen| seen.end >= end).then_some(Ok(()))
     };
-    if timer::before(Some(until), node.changed.until(has_all)).await.is_none() {
+    timer::before(Some(until), node.changed.until(has_all)).await.unwrap_or_else(|| {
         let why = format!("controller {} has not copied the log within {patience:?}", new.id);
-        return Err((ErrorCode::RequestTimedOut, why));
-    }
-    if before.is_some() {
-        let id = new.id;
-        let remove = |mut voters: Vec<VoterAt>| {
-            voters.retain(|voter| voter.id != id);
-            Ok(voters)
-        };
-        change(node, until, remove).await?;
+        Err((ErrorCode::RequestTimedOut, why))
+    })?;
+    if node.voters().1.iter().any(|voter| voter.id == new.id) {
+        // Meanwhile the former disk may be back, or another request may have given the vote.
+        change(node, until, |voters| without_former(node, &new, voters)).await?;
     }
     let add = |mut voters: Vec<VoterAt>| {
         if voters.iter().any(|voter| voter.id == new.id) {

@@ -88,7 +88,9 @@ pub(crate) async fn keep_promises(node: Rc<Node>) {
                 Err(why) => return node.fail(why),
             }
         }
-        node.saved.set(Some(now));
+        // Voters that were noted during the write are still due.
+        let is_all = node.identity.borrow().voters == identity.voters;
+        node.saved.set(is_all.then_some(now));
         node.changed.notify();
     }
 }

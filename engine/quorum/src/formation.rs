@@ -27,12 +27,15 @@ const TELL_EVERY_MS: u64 = 10_000;
 /// Makes the node one of its cluster: again, or for the first time.
 ///
 /// # Errors
-/// It cannot be one.
+/// It cannot be one, or the disk's.
 pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     if node.cluster_id().is_empty() {
         let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
-        let mut identity = node.identity.borrow_mut();
+        let mut identity = node.identity.borrow().clone();
         (identity.cluster_id, identity.voters) = (cluster_id, voters);
+        // Before others hear of it: the next start could begin another cluster than the one that they have joined.
+        kept::write(&node.settings.dir, &identity).await?;
+        node.identity.replace(identity);
     }
     let log = node.log.borrow().end();
     let kept = node.identity.borrow().kept();
@@ -257,13 +260,4 @@ pub(crate) async fn look_for_strangers(node: Rc<Node>) {
         is_start = false;
         timer::sleep(Duration::from_millis(TELL_EVERY_MS)).await;
     }
-}
-
-/// Keeps who this node is, before anything follows from it.
-///
-/// # Errors
-/// The disk's.
-pub(crate) async fn keep(node: &Node) -> Result<(), String> {
-    let identity = node.identity.borrow().clone();
-    Ok(kept::write(&node.settings.dir, &identity).await?)
 }

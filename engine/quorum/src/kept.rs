@@ -11,6 +11,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 const NAME: &str = "controller.json";
+/// The last field: the checksum of all bytes before this.
+const SEAL: &str = ",\n  \"crc32c\": ";
 
 /// Whether a controller has its log under this directory.
 #[must_use]
@@ -18,8 +20,6 @@ pub fn has_log_in(dir: &Path) -> bool {
     fs::list(&dir.join(crate::files::LOG_DIR))
         .is_ok_and(|names| names.iter().any(|name| name == NAME))
 }
-/// The last field: the checksum of all bytes before this.
-const SEAL: &str = ",\n  \"crc32c\": ";
 
 /// See the file's first line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub(crate) struct Identity {
     pub(crate) directory_id: TopicId,
     /// The cluster's; empty: it has found none yet.
     pub(crate) cluster_id: String,
-    /// Who votes, as far as was known when this node was one of them last, or found the cluster.
+    /// Who votes, as far as was known when this node, with any disk, was one of them last, or found the cluster.
     pub(crate) voters: Vec<VoterAt>,
     epoch: i32,
     voted_for: Option<i32>,

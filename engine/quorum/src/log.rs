@@ -4,7 +4,7 @@ use crate::voters::{VoterAt, said_by};
 use consensus::LogEnd;
 use controller::state::State;
 use metadata::log::records_of;
-use model::RecordBatch;
+use model::{RecordBatch, TopicId};
 use std::rc::Rc;
 
 /// All that the log said before its end, written anew.
@@ -83,6 +83,13 @@ impl Log {
         let snapshot = self.snapshot.as_ref();
         let before = || Some((snapshot?.end.offset, snapshot?.voters.as_deref()?));
         said.map(|(at, voters)| (*at, &voters[..])).or_else(before)
+    }
+
+    /// The disk with which a node votes, or has voted last, as far back as the log goes.
+    pub(crate) fn last_vote_of(&self, id: i32) -> Option<TopicId> {
+        let before = self.snapshot.iter().filter_map(|snapshot| snapshot.voters.as_ref());
+        let all = before.chain(self.voters.iter().map(|(_, voters)| voters));
+        all.flatten().rfind(|voter| voter.id == id).map(|voter| voter.directory_id)
     }
 
     /// Takes whole batches that follow; what is cut off at the end is left.

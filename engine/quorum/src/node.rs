@@ -107,6 +107,8 @@ pub(crate) struct Node {
     pub(crate) log: RefCell<Log>,
     /// So much of it is on the disk.
     pub(crate) synced: Cell<LogEnd>,
+    /// More may be committed than the leader has sent so far.
+    pub(crate) is_behind: Cell<bool>,
     /// `None` until the quorum is formed.
     pub(crate) voter: RefCell<Option<Voter>>,
     pub(crate) identity: RefCell<Identity>,
@@ -141,6 +143,7 @@ impl Node {
             handle,
             synced: Cell::new(log.end()),
             log: RefCell::new(log),
+            is_behind: Cell::default(),
             voter: RefCell::default(),
             identity: RefCell::new(identity),
             saved: Cell::default(),

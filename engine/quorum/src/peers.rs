@@ -170,8 +170,13 @@ pub(crate) async fn vote_of(
     let answer: VoteResponse = connection.ask(&request).await?;
     let told = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
     let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
-    for at in answer.node_endpoints.into_iter().filter(|at| node.peer(at.node_id).is_none()) {
-        node.hear_at(at.node_id, at.host, at.port);
+    // The leader may have moved since this log was copied, and tells that only to voters.
+    let (leader, epoch) = node.leader();
+    let is_news = leader < 0 && told.leader_epoch >= epoch;
+    for at in answer.node_endpoints {
+        if is_news || node.peer(at.node_id).is_none() {
+            node.hear_at(at.node_id, at.host, at.port);
+        }
     }
     Ok(VoteAnswer {
         is_granted: told.vote_granted,
@@ -370,6 +375,7 @@ async fn take(
         return Ok(());
     }
     node.append(&told.records.unwrap_or_default())?;
+    node.is_behind.set(committed < 0 || node.log.borrow().end().offset < committed);
     node.vote(|voter, at| voter.on_fetched(from, epoch, committed, at));
     if until_synced(node).await && node.leader() == (leader.id, epoch) {
         node.vote(|voter, at| voter.on_fetched(from, epoch, committed, at));

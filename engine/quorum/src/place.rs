@@ -82,7 +82,6 @@ pub(crate) async fn keep(node: Rc<Node>) {
     let mut pause = LOOK_EVERY;
     while !node.is_stopping() {
         timer::sleep(std::mem::replace(&mut pause, LOOK_EVERY)).await;
-        let ((at, voters), me) = (node.voters(), node.me());
         let (leader, epoch) = node.leader();
         if leader >= 0 && registered_in != epoch {
             match register(&node, incarnation_id).await {
@@ -90,29 +89,26 @@ pub(crate) async fn keep(node: Rc<Node>) {
                 Err(_) => pause = patience,
             }
         }
-        // It may be taken back.
-        if node.leader().0 < 0 || node.high_watermark() < at {
+        let ((at, voters), me) = (node.voters(), node.me());
+        // It may be taken back, or be long past.
+        let is_behind = node.leader().0 != me.id && node.is_behind.get();
+        if node.leader().0 < 0 || node.high_watermark() < at || is_behind {
             continue;
         }
         let known = voters.iter().find(|voter| voter.id == me.id);
-        let had_vote = node
-            .identity
-            .borrow()
-            .voters
-            .iter()
-            .any(|voter| voter.id == me.id && voter.directory_id != me.directory_id);
         let kept = match known {
             Some(known) if *known == me => {
                 remember(&node, voters);
                 continue;
             }
             Some(known) if known.key().is(&me.key()) => say_where(&node, me).await,
-            None if !node.settings.joins && !had_vote => Err(format!(
+            Some(_) => replace_former(&node, me, voters).await,
+            None if !node.settings.joins && !is_owed_a_vote(&node, &me) => Err(format!(
                 "controller {} copies the log and has no vote; give it one: weir cluster add-controller {}",
                 me.id,
                 me.address()
             )),
-            _ => ask_for_place(&node, me).await,
+            None => ask_for_place(&node, me).await,
         };
         if let Err(why) = kept {
             pause = patience;
@@ -122,6 +118,21 @@ pub(crate) async fn keep(node: Rc<Node>) {
             }
         }
     }
+}
+
+/// Whether the node's last vote was that of another disk, as far as this disk has seen it.
+fn is_owed_a_vote(node: &Node, me: &VoterAt) -> bool {
+    let is_former = |voter: &VoterAt| voter.id == me.id && voter.directory_id != me.directory_id;
+    // It may have got the vote and lost it again since it has looked.
+    let is_paid = node.log.borrow().last_vote_of(me.id) == Some(me.directory_id);
+    node.identity.borrow().voters.iter().any(is_former) && !is_paid
+}
+
+/// The former disk's vote is taken first, and the change may end there: then only this disk knows that the place is its own.
+async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), String> {
+    remember(node, voters);
+    node.until_saved().await.map_err(|_| "this controller ends before it has a vote")?;
+    ask_for_place(node, me).await
 }
 
 /// Whoever has a vote and loses it with the next disk is to know.

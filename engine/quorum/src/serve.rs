@@ -95,7 +95,6 @@ async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> 
     }
     node.check_brought()?;
     formation::form(&node).await?;
-    formation::keep(&node).await?;
     spawn(disk::write_log(Rc::clone(&node), files));
     spawn(disk::keep_promises(Rc::clone(&node)));
     spawn(peers::ask_all(Rc::clone(&node)));
@@ -470,7 +469,9 @@ async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
     };
     let topic_name = METADATA_TOPIC.to_owned();
     let topics = vec![VotedTopic { topic_name, partitions: vec![partition] }];
-    let leader = node.peer(node.leader().0).map(|leader| ControllerEndpoint {
+    let (id, me) = (node.leader().0, node.me());
+    let leader = if id == me.id { Some(me) } else { node.peer(id) };
+    let leader = leader.map(|leader| ControllerEndpoint {
         node_id: leader.id,
         host: leader.host,
         port: leader.port,

@@ -10,6 +10,8 @@ mod controller_scenes;
 mod member_scenes;
 #[cfg(test)]
 mod scenes;
+#[cfg(test)]
+mod vote_scenes;
 
 use crate::administrator::{Administrator, Wanted};
 use crate::controller::Controller;

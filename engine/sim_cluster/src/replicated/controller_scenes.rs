@@ -9,12 +9,12 @@ use model::ErrorCode;
 use wire::messages::*;
 
 impl Run {
-    fn controller_of(&self, node: i32) -> Peer {
+    pub(super) fn controller_of(&self, node: i32) -> Peer {
         Peer::at(&self.shared, (address_of(node), PORT).into())
     }
 
     /// Who is active, as this controller sees it.
-    fn active_for(&mut self, node: i32) -> i32 {
+    pub(super) fn active_for(&mut self, node: i32) -> i32 {
         let mut peer = self.controller_of(node);
         let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
         let told: DescribeClusterResponse =
@@ -103,7 +103,7 @@ fn a_controller_without_its_log_does_not_join_another_cluster() {
 }
 
 /// The file of a controller's log, and its bytes.
-fn log_of(run: &Run, node: i32) -> (std::path::PathBuf, u64) {
+pub(super) fn log_of(run: &Run, node: i32) -> (std::path::PathBuf, u64) {
     let mut files = run.members[node as usize - 1].disk.files().into_iter();
     let is_log = |path: &Path| path.extension() == Some("log".as_ref());
     files.find(|(path, _)| path.starts_with("/metadata") && is_log(path)).unwrap()
@@ -175,6 +175,13 @@ fn a_controller_that_was_replaced_tells_nothing_of_how_it_was() {
     assert_eq!(run.create_at(new, false), Some(Told::Changed(true)));
     assert_eq!(run.active_for(old), old);
     assert_eq!(run.create_at(old, true), None);
+    // Nor who has a vote, and who has none.
+    let has = vote_scenes::giving(new, run.may_lose_vote(new).unwrap_or(TopicId([1; 16])), new);
+    let has_none = RemoveRaftVoterRequest { cluster_id: None, voter_id: 9, ..Default::default() };
+    let mut peer = run.controller_of(old);
+    let told: (Option<AddRaftVoterResponse>, Option<RemoveRaftVoterResponse>) =
+        run.visit(async move |_| (peer.ask(&has, 0).await, peer.ask(&has_none, 0).await));
+    assert_eq!(told, (None, None));
 }
 
 #[test]
@@ -377,6 +384,26 @@ fn the_active_controller_tells_the_levels_of_features() {
         run.visit(async move |_| peer.ask(&ApiVersionsRequest::default(), 4).await.unwrap());
     let is_told = |name| told.features.iter().any(|one| one.name == name);
     assert!(is_told("metadata.version") && is_told("kraft.version"));
+}
+
+#[test]
+fn a_controller_tells_of_no_cluster_that_it_could_forget() {
+    let mut run = Run::new(0, true);
+    run.members[0].disk.set_slowness(20);
+    (1..=3).for_each(|node| run.start(node));
+    let mut peer = run.controller_of(1);
+    let told = run.visit(async move |_| {
+        let asked = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
+        loop {
+            timer::sleep(Duration::from_millis(1)).await;
+            let told: Option<DescribeClusterResponse> = peer.ask(&asked, 1).await;
+            if let Some(told) = told.filter(|told| !told.cluster_id.is_empty()) {
+                break told.cluster_id;
+            }
+        }
+    });
+    run.world.cut_power(run.members[0].machine);
+    assert!(run.members[0].kept().contains(&told));
 }
 
 #[test]
