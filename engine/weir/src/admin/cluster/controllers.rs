@@ -1,10 +1,10 @@
 //! The controllers of a cluster: who votes, and how far each is; a vote given and taken (KIP-853).
 
-use super::known::{TIMEOUT_MS, now_ms, registered, tell};
+use super::known::{now_ms, registered, tell};
 use crate::admin::failures::refused;
 use crate::admin::view::{Format, View, print};
 use client::Cluster;
-use model::TopicId;
+use model::{ErrorCode, TopicId};
 use serde_json::{Value, json};
 use wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeClusterRequest, DescribeClusterResponse,
@@ -61,6 +61,9 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     Ok(())
 }
 
+/// Less than a broker waits for the controller's answer: no vote is given after the command has failed.
+const COPIES_WITHIN_MS: i32 = 15_000;
+
 /// Gives the controller that listens there a vote.
 pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), String> {
     // A broker would hand the next question on to the controllers.
@@ -72,8 +75,13 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
         ));
     }
     let (own, _) = registered(cluster).await?;
-    // One that has not found its cluster yet names none.
-    if !told.cluster_id.is_empty() && told.cluster_id != own {
+    if told.cluster_id.is_empty() {
+        return Err(format!(
+            "the controller at {address} has not found its cluster yet: wait, or name controllers of this cluster in its \
+             controller.quorum.bootstrap.servers"
+        ));
+    }
+    if told.cluster_id != own {
         return Err(format!(
             "the controller at {address} is of cluster {}, not of {own}: start it with an empty directory, and with controllers of \
              this cluster in controller.quorum.bootstrap.servers",
@@ -83,26 +91,38 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let request = DescribeQuorumRequest::of_metadata();
     let told: DescribeQuorumResponse = cluster.ask_at(address, &request).await?;
     let quorum = told.metadata().ok_or_else(|| format!("{address} is no controller"))?;
-    // One that does not lead tells of the voters, and of itself if it is none.
-    let itself = quorum.observers.first().filter(|_| quorum.error_code != 0);
+    // One that does not lead knows of itself alone how far it is. Whether it votes is for the active one to say.
+    let mut all = quorum.observers.iter().chain(&quorum.current_voters);
+    let itself = all.find(|one| one.log_end_offset >= 0).filter(|_| quorum.error_code != 0);
     let Some(itself) = itself else {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
         return Err(format!("the controller at {address} has a vote, as {voters:?} have"));
     };
+    let votes_in = |quorum: &DescribedQuorumPartition| {
+        let mut voters = quorum.current_voters.iter();
+        voters.any(|one| one.replica_directory_id == itself.replica_directory_id)
+    };
+    let has_voted = votes_in(&known(cluster).await?.0);
     let id = itself.replica_id;
     let node = told.nodes.iter().find(|node| node.node_id == id);
     let request = AddRaftVoterRequest {
         cluster_id: None,
-        timeout_ms: TIMEOUT_MS,
+        timeout_ms: COPIES_WITHIN_MS,
         voter_id: id,
         voter_directory_id: itself.replica_directory_id,
         listeners: node.map(|node| node.listeners.clone()).unwrap_or_default(),
     };
     let told: AddRaftVoterResponse = cluster.ask_controller(&request).await?;
-    if told.error_code != 0 {
-        return Err(refused("add-controller", told.error_code, told.error_message.as_deref()));
+    let refusal = || refused("add-controller", told.error_code, told.error_message.as_deref());
+    // A broker asks the next active controller again, which may find it done.
+    let may_be_done = told.error_code == ErrorCode::DuplicateVoter.code() && !has_voted;
+    if told.error_code != 0 && !may_be_done {
+        return Err(refusal());
     }
     let (quorum, _) = known(cluster).await?;
+    if may_be_done && !votes_in(&quorum) {
+        return Err(refusal());
+    }
     print(&format!("controller {id} votes now, one of {}\n", quorum.current_voters.len()));
     advise(&quorum);
     Ok(())
@@ -121,7 +141,10 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
         voter_directory_id: voter.replica_directory_id,
     };
     let told: RemoveRaftVoterResponse = cluster.ask_controller(&request).await?;
-    if told.error_code != 0 {
+    // As above: the next active controller may find it done.
+    let is_done = told.error_code == ErrorCode::VoterNotFound.code()
+        && known(cluster).await?.0.current_voters.iter().all(|one| one.replica_id != id);
+    if told.error_code != 0 && !is_done {
         return Err(refused("remove-controller", told.error_code, told.error_message.as_deref()));
     }
     print(&format!("controller {id} has no vote any more\n"));
