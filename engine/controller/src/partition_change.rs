@@ -7,6 +7,7 @@ use crate::controller::Controller;
 use crate::state::{AS_BEFORE, NOBODY};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::TopicId;
+use std::ops::RangeBounds;
 use wire::metadata_records::{
     LOST, MIGRATING, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
 };
@@ -68,7 +69,16 @@ impl Controller {
         &mut self,
         change: impl Fn(&Self, &PartitionRecord) -> Option<Change>,
     ) {
-        let all = self.state.topics.values().flat_map(|topic| topic.partitions.values());
+        self.change_partitions_of(.., change);
+    }
+
+    /// The same, of some topics.
+    pub(crate) fn change_partitions_of(
+        &mut self,
+        topics: impl RangeBounds<TopicId>,
+        change: impl Fn(&Self, &PartitionRecord) -> Option<Change>,
+    ) {
+        let all = self.state.topics.range(topics).flat_map(|(_, topic)| topic.partitions.values());
         let changed = all.filter_map(|one| self.changed(one, change(self, one)?));
         let records: Vec<_> = changed.collect();
         self.write(records);

@@ -4,6 +4,7 @@ use crate::controller::Controller;
 use crate::partition_change::{Change, Move};
 use metadata::changes::Refusal;
 use model::ErrorCode;
+use std::collections::BTreeSet;
 use wire::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
@@ -105,12 +106,12 @@ impl Controller {
         &self,
         asked: &ListPartitionReassignmentsRequest,
     ) -> ListPartitionReassignmentsResponse {
-        let is_asked = |topic: &str, index: i32| {
-            asked.topics.as_ref().is_none_or(|topics| {
-                let mut named = topics.iter().filter(|one| one.name == topic);
-                named.any(|one| one.partition_indexes.contains(&index))
-            })
-        };
+        let mut named = BTreeSet::new();
+        for topic in asked.topics.iter().flatten() {
+            named.extend(topic.partition_indexes.iter().map(|index| (&*topic.name, *index)));
+        }
+        let is_asked =
+            |topic: &str, index: i32| asked.topics.is_none() || named.contains(&(topic, index));
         let mut topics = Vec::new();
         for topic in self.state.topics.values() {
             let moving = topic.partitions.values().filter(|one| is_moving(one));

@@ -11,6 +11,7 @@ use metadata::topic_settings::is_internal;
 use model::limits::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX};
 use model::{ErrorCode, TopicId, TopicName};
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use wire::messages::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicResult, CreatePartitionsRequest,
     CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
@@ -311,12 +312,14 @@ impl Controller {
 
     /// A setting has changed on which depends who may lead next.
     pub(crate) fn on_in_sync_min_changed(&mut self, topic: Option<&str>) {
-        let is_one = |me: &Self, one: &PartitionRecord| {
-            topic.is_none_or(|name| me.state.topics[&one.topic_id].name == name)
-        };
         let has_eligible = |one: &PartitionRecord| one.eligible_leader_replicas.is_some();
-        self.change_partitions(|me, one| {
-            (is_one(me, one) && (has_eligible(one) || one.leader < 0)).then(Change::default)
+        // One request may name thousands of topics: only its own partitions are looked at for each.
+        let id = topic.map(|name| self.state.names[name]);
+        let ids = id.map_or((Bound::Unbounded, Bound::Unbounded), |id| {
+            (Bound::Included(id), Bound::Included(id))
+        });
+        self.change_partitions_of(ids, |_, one| {
+            (has_eligible(one) || one.leader < 0).then(Change::default)
         });
     }
 }

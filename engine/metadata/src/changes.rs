@@ -203,8 +203,13 @@ pub fn check_likeness<'n>(
     if !name.contains(['.', '_']) {
         return Ok(());
     }
-    let like = likeness(name);
-    match others.find(|other| likeness(other) == like) {
+    // Thousands of new names may meet thousands of old ones: nothing is allocated, and names differ at their ends.
+    let plain = |byte: u8| if byte == b'.' { b'_' } else { byte };
+    let is_like = |other: &&str| {
+        other.len() == name.len()
+            && other.bytes().rev().map(plain).eq(name.bytes().rev().map(plain))
+    };
+    match others.find(is_like) {
         Some(other) => Err(collides(name, other)),
         None => Ok(()),
     }
