@@ -21,6 +21,8 @@ use wire::messages::{
 /// A controller that has not answered by then is asked no more.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
+/// Proposals in one request: the controller decides them without a pause, and takes no frame above 4 MiB.
+const ASKED_AT_ONCE: usize = 5_000;
 /// Followers are looked at so often at most.
 const LOOK_MIN: Duration = Duration::from_millis(20);
 
@@ -55,10 +57,12 @@ pub(super) async fn look_for_slow(shard: Rc<Shard>) {
     }
 }
 
-/// Takes proposals to the controller, all that wait at a time, for ever.
+type Waiting = BTreeMap<TopicPartition, Proposed>;
+
+/// Takes proposals to the controller, many at a time, for ever.
 pub(super) async fn propose_for_ever(shard: Rc<Shard>) {
     let mut connection = None;
-    let mut waiting: Vec<Proposed> = Vec::new();
+    let (mut waiting, mut last_asked) = (Waiting::new(), None);
     loop {
         let come = || {
             let proposed = std::mem::take(&mut *shard.membership.proposed.borrow_mut());
@@ -70,13 +74,15 @@ pub(super) async fn propose_for_ever(shard: Rc<Shard>) {
             come().unwrap_or_default()
         };
         replace_older(&mut waiting, come);
-        waiting.retain(|proposed| leader_of(&shard, proposed).is_some());
+        waiting.retain(|_, proposed| leader_of(&shard, proposed).is_some());
         if waiting.is_empty() {
             continue;
         }
-        match ask(&shard, &mut connection, &waiting).await {
+        let asked = next_of(&waiting, last_asked);
+        last_asked = asked.last().map(|one| one.id);
+        match ask(&shard, &mut connection, &asked, &waiting).await {
             Ok(decided) => {
-                waiting.retain(|proposed| !decided.contains_key(&proposed.id));
+                waiting.retain(|id, _| !decided.contains_key(id));
                 for (proposed, decision) in decided.into_values() {
                     let Some(hosted) = leader_of(&shard, &proposed) else { continue };
                     let (of, epoch) = (proposed.proposal.partition_epoch, proposed.leader_epoch);
@@ -95,11 +101,15 @@ pub(super) async fn propose_for_ever(shard: Rc<Shard>) {
 
 /// What was proposed of an older state is decided, by the metadata. Asked for both, the controller would refuse one of them,
 /// and nobody could tell which.
-fn replace_older(waiting: &mut Vec<Proposed>, come: Vec<Proposed>) {
-    for newer in come {
-        waiting.retain(|older| older.id != newer.id);
-        waiting.push(newer);
-    }
+fn replace_older(waiting: &mut Waiting, come: Vec<Proposed>) {
+    waiting.extend(come.into_iter().map(|newer| (newer.id, newer)));
+}
+
+/// As many as one request takes, from behind the last one asked: some may be refused and proposed again for long.
+fn next_of(waiting: &Waiting, last_asked: Option<TopicPartition>) -> Vec<&Proposed> {
+    let is_behind = |one: &&Proposed| Some(one.id) > last_asked;
+    let before = waiting.values().filter(|one| !is_behind(one));
+    waiting.values().filter(is_behind).chain(before).take(ASKED_AT_ONCE).collect()
 }
 
 /// The partition, if it is still led in the epoch of the proposal.
@@ -114,14 +124,15 @@ type Decided = BTreeMap<TopicPartition, (Proposed, Decision)>;
 async fn ask(
     shard: &Rc<Shard>,
     connection: &mut Option<Connection>,
-    waiting: &[Proposed],
+    asked: &[&Proposed],
+    waiting: &Waiting,
 ) -> Result<Decided, String> {
     let connection = match connection {
         Some(connection) => connection,
         None => connection.insert(controllers::open(shard).await?),
     };
     let mut topics: BTreeMap<TopicId, Vec<AlterPartitionData>> = BTreeMap::new();
-    for Proposed { id, leader_epoch, proposal } in waiting {
+    for Proposed { id, leader_epoch, proposal } in asked {
         let of =
             |(id, epoch): &(BrokerId, i64)| InSyncBroker { broker_id: id.0, broker_epoch: *epoch };
         topics.entry(id.topic_id).or_default().push(AlterPartitionData {
@@ -150,7 +161,7 @@ async fn ask(
         for told in topic.partitions {
             let partition = PartitionIndex(told.partition_index);
             let id = TopicPartition { topic_id: topic.topic_id, partition };
-            let Some(proposed) = waiting.iter().find(|one| one.id == id) else { continue };
+            let Some(proposed) = waiting.get(&id) else { continue };
             decided.insert(id, (proposed.clone(), decision_of(&told)?));
         }
     }
@@ -180,16 +191,33 @@ mod tests {
     use model::LeaderEpoch;
     use partition::Proposal;
 
-    #[test]
-    fn a_partition_is_asked_for_once_however_many_proposals_come_together() {
-        let proposed = |index, partition_epoch| Proposed {
+    fn proposed(index: i32, partition_epoch: i32) -> Proposed {
+        Proposed {
             id: TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) },
             leader_epoch: LeaderEpoch(1),
             proposal: Proposal { partition_epoch, in_sync: Vec::new() },
-        };
-        let mut waiting = vec![proposed(0, 3)];
+        }
+    }
+
+    #[test]
+    fn of_more_than_a_request_takes_each_has_its_turn() {
+        let mut waiting = Waiting::new();
+        replace_older(&mut waiting, (0..6_000).map(|index| proposed(index, 1)).collect());
+        let indexes = |asked: &[&Proposed]| asked.iter().map(|one| one.id.partition.0).collect();
+        let first = next_of(&waiting, None);
+        let second = next_of(&waiting, first.last().map(|one| one.id));
+        let expected: [Vec<i32>; 2] =
+            [(0..5_000).collect(), (5_000..6_000).chain(0..4_000).collect()];
+        let found: [Vec<i32>; 2] = [indexes(&first), indexes(&second)];
+        assert!(found == expected);
+    }
+
+    #[test]
+    fn a_partition_is_asked_for_once_however_many_proposals_come_together() {
+        let mut waiting = Waiting::new();
+        replace_older(&mut waiting, vec![proposed(0, 3)]);
         replace_older(&mut waiting, vec![proposed(1, 4), proposed(0, 4), proposed(1, 5)]);
-        let left = waiting.iter().map(|one| (one.id.partition.0, one.proposal.partition_epoch));
+        let left = waiting.values().map(|one| (one.id.partition.0, one.proposal.partition_epoch));
         assert_eq!(left.collect::<Vec<_>>(), [(0, 4), (1, 5)]);
     }
 }
