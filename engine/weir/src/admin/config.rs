@@ -251,13 +251,40 @@ pub(crate) async fn alter(
     };
     let request =
         IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: dry_run };
-    let response: IncrementalAlterConfigsResponse = match address {
+    all_altered(&match address {
         Some(address) => cluster.ask_at(&address, &request).await?,
         None => cluster.ask_controller(&request).await?,
-    };
+    })
+}
+
+/// Topics in one request that changes them: with two values of the longest kind each, it stays below 4 MiB.
+const ALTERED_AT_ONCE: usize = 50;
+
+/// Changes settings of many topics.
+///
+/// # Errors
+/// The cluster's, or it refuses one of them.
+pub(crate) async fn alter_topics(
+    cluster: &mut Cluster,
+    changes: Vec<(&str, Vec<IncrementalConfig>)>,
+) -> Result<(), String> {
+    for some in changes.chunks(ALTERED_AT_ONCE) {
+        let resource = |(name, configs): &(&str, Vec<_>)| IncrementalConfigsResource {
+            resource_type: Kind::Topic.code(),
+            resource_name: (*name).to_owned(),
+            configs: configs.clone(),
+        };
+        let resources = some.iter().map(resource).collect();
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        all_altered(&cluster.ask_controller(&request).await?)?;
+    }
+    Ok(())
+}
+
+fn all_altered(response: &IncrementalAlterConfigsResponse) -> Result<(), String> {
     let failed = |result: &AlterConfigsResourceResponse| {
-        (result.error_code != 0)
-            .then(|| refused(name, result.error_code, result.error_message.as_deref()))
+        let (name, said) = (&result.resource_name, result.error_message.as_deref());
+        (result.error_code != 0).then(|| refused(name, result.error_code, said))
     };
     all_fine(response.responses.iter().filter_map(failed).collect())
 }

@@ -5,7 +5,7 @@ use super::{elections, reassign, throttle};
 use crate::admin::view::print;
 use clap::Args;
 use client::Cluster;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::DescribeClusterBroker;
 
 #[derive(Args)]
@@ -79,9 +79,8 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     }
     // A run that was interrupted has left moves, and their throttle.
     let mut moves = reassign::under_way(cluster, &brokers).await?;
-    moves.retain(|one| {
-        plan.iter().all(|new| (&new.topic, new.partition) != (&one.topic, one.partition))
-    });
+    let planned: BTreeSet<_> = plan.iter().map(|new| (&new.topic, new.partition)).collect();
+    moves.retain(|one| !planned.contains(&(&one.topic, one.partition)));
     moves.extend(plan);
     if !moves.is_empty() {
         reassign::execute(cluster, &moves, None, asked.throttle).await?;

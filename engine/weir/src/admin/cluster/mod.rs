@@ -18,7 +18,7 @@ use super::view::{Format, View, print};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, MetadataPartition, UnregisterBrokerRequest,
     UnregisterBrokerResponse,
@@ -115,7 +115,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
 async fn under_min_isr(
     cluster: &mut Cluster,
     all: &BTreeMap<Partition, MetadataPartition>,
-) -> Result<Vec<Partition>, String> {
+) -> Result<BTreeSet<Partition>, String> {
     let lacking: Vec<_> = all.iter().filter(|(_, one)| !lacks(one).is_empty()).collect();
     let min = in_sync_min(cluster, lacking.iter().map(|(id, _)| *id)).await?;
     let too_few =

@@ -47,7 +47,7 @@ pub(crate) enum Verb {
     /// Carry out a plan: clients go on meanwhile
     Execute {
         plan: PathBuf,
-        /// Write a plan here that takes it back
+        /// Write a plan here that takes it back; a file that has another plan is not written over
         #[arg(long, value_name = "FILE")]
         undo: Option<PathBuf>,
         /// Copy no more than this from and to each broker; `verify` ends that
@@ -214,18 +214,38 @@ pub(super) async fn work_out(
     Ok(moved)
 }
 
+/// Moves in one request. They are one batch of the controllers' log.
+const MOVES_AT_ONCE: usize = 5_000;
+
 /// Asks for these moves; null replicas stop one.
 async fn alter(
     cluster: &mut Cluster,
     moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
 ) -> Result<usize, String> {
+    let (mut moves, mut done, mut failures) = (moves.peekable(), 0, Vec::new());
+    while moves.peek().is_some() {
+        match alter_some(cluster, moves.by_ref().take(MOVES_AT_ONCE), &mut failures).await {
+            Ok(more) => done += more,
+            Err(why) if done == 0 && failures.is_empty() => return Err(why),
+            Err(why) => {
+                failures.push(format!("after {done} partitions, for which it holds: {why}"));
+                break;
+            }
+        }
+    }
+    all_fine(failures).map(|()| done)
+}
+
+/// Returns how many were done, and notes those that were refused.
+async fn alter_some(
+    cluster: &mut Cluster,
+    moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
+    failures: &mut Vec<String>,
+) -> Result<usize, String> {
     let mut topics: BTreeMap<String, Vec<ReassignablePartition>> = BTreeMap::new();
     for ((topic, partition_index), replicas) in moves {
         let partition = ReassignablePartition { partition_index, replicas };
         topics.entry(topic).or_default().push(partition);
-    }
-    if topics.is_empty() {
-        return Ok(0);
     }
     let topic = |(name, partitions)| ReassignableTopic { name, partitions };
     let topics = topics.into_iter().map(topic).collect();
@@ -235,7 +255,7 @@ async fn alter(
     if told.error_code != 0 {
         return Err(refused("reassign", told.error_code, told.error_message.as_deref()));
     }
-    let (mut done, mut failures) = (0, Vec::new());
+    let mut done = 0;
     for topic in told.responses {
         for one in topic.partitions {
             let name = format!("{}-{}", topic.name, one.partition_index);
@@ -246,7 +266,20 @@ async fn alter(
             }
         }
     }
-    all_fine(failures).map(|()| done)
+    Ok(done)
+}
+
+/// Keeps the way back. After a run that was interrupted the file may be the only one that knows it.
+fn write_undo(path: &Path, before: &[Placed]) -> Result<(), String> {
+    let is_file = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+    if is_file && std::fs::read_to_string(path).ok() != Some(text_of(before)) {
+        return Err(format!(
+            "{} is there already, and may be the way back from an earlier run: remove it, or give --undo another name; \
+             nothing was begun",
+            path.display()
+        ));
+    }
+    write(path, before)
 }
 
 pub(super) async fn execute(
@@ -285,16 +318,22 @@ pub(super) async fn execute(
         before.push(Placed { replicas, ..one.clone() });
     }
     if let Some(path) = undo {
-        write(path, &before)?;
-    }
-    if let Some(rate) = rate {
-        throttle::begin(cluster, &before, plan, rate).await?;
+        write_undo(path, &before)?;
     }
     let moves =
         plan.iter().map(|one| ((one.topic.clone(), one.partition), Some(one.replicas.clone())));
-    let begun = alter(cluster, moves).await;
-    if begun.is_err() && rate.is_some() {
-        end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
+    let begin = async {
+        if let Some(rate) = rate {
+            throttle::begin(cluster, &before, plan, rate).await?;
+        }
+        alter(cluster, moves).await
+    };
+    let begun = begin.await;
+    if begun.is_err()
+        && rate.is_some()
+        && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
+    {
+        tell(&format!("a throttle may be left, which `reassign verify` ends: {why}"));
     }
     begun
 }
@@ -494,6 +533,16 @@ mod tests {
             [1, 2].map(|partition| Placed { topic: "a".to_owned(), partition, replicas: vec![1] });
         assert_eq!(of_plan(&moving, Some(&plan)), [("a".to_owned(), 1)]);
         assert_eq!(of_plan(&moving, None).len(), 2);
+    }
+
+    #[test]
+    fn the_way_back_of_an_earlier_run_is_not_written_over() {
+        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+        let path = dir.path().join("back.json");
+        let on = |id| [Placed { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
+        assert_eq!([write_undo(&path, &on(1)), write_undo(&path, &on(1))], [Ok(()), Ok(())]);
+        assert!(write_undo(&path, &on(2)).unwrap_err().contains("is there already"));
+        assert_eq!(read(&path).unwrap(), on(1));
     }
 
     #[test]

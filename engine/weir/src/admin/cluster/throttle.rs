@@ -1,9 +1,10 @@
 //! Holds back what a plan copies (KIP-73): two rates of brokers, and whose replicas they hold for.
 
-use super::known::{all_partitions, registered};
+use super::known::{all_partitions, registered, tell};
 use super::spread::Placed;
 use crate::admin::config::{self, Kind};
 use client::Cluster;
+use model::limits::STRING_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 const RATES: [&str; 2] =
@@ -15,9 +16,9 @@ const REPLICAS: [&str; 2] =
 ///
 /// # Errors
 /// The cluster's.
-pub(super) async fn begin(
+pub(super) async fn begin<'p>(
     cluster: &mut Cluster,
-    before: &[Placed],
+    before: &'p [Placed],
     plan: &[Placed],
     rate: u64,
 ) -> Result<(), String> {
@@ -40,25 +41,46 @@ pub(super) async fn begin(
         let rates = RATES.map(|name| config::set(name, &rate.to_string()));
         config::alter(cluster, Kind::Broker, &broker.to_string(), rates.into(), false).await?;
     }
-    for (topic, lists) in topics {
-        let set = config::own_settings(cluster, topic).await?;
-        let changes = REPLICAS.into_iter().zip(lists).map(|(name, list)| {
-            let value = with(set.get(name).map_or("", String::as_str), list);
+    let held = held_of(cluster, topics.keys().map(|topic| (*topic).to_owned()).collect()).await?;
+    let change = |(topic, lists): (&'p str, [BTreeSet<String>; 2])| {
+        let both = REPLICAS.into_iter().zip(lists).zip(&held).map(|((name, list), held)| {
+            let before = held.get(topic).map_or("", String::as_str);
+            let value = with(before, list);
+            if value == "*" && before != value {
+                tell(&format!(
+                    "{topic}: too many replicas move to name each, so {name}=*; if this is interrupted and that stays, \
+                     unset it once they have arrived"
+                ));
+            }
             config::set(name, &value)
         });
-        config::alter(cluster, Kind::Topic, topic, changes.collect(), false).await?;
-    }
-    Ok(())
+        (topic, both.collect())
+    };
+    config::alter_topics(cluster, topics.into_iter().map(change).collect()).await
 }
 
-/// A list of replicas with more of them. `*` are all.
+/// For each of `REPLICAS`: those of these topics that have such a list, and the list.
+async fn held_of(
+    cluster: &mut Cluster,
+    topics: BTreeSet<String>,
+) -> Result<[BTreeMap<String, String>; 2], String> {
+    let mut held = [BTreeMap::new(), BTreeMap::new()];
+    for (lists, name) in held.iter_mut().zip(REPLICAS) {
+        *lists = config::of_topics(cluster, topics.clone(), name).await?;
+        lists.retain(|_, list| !list.trim().is_empty());
+    }
+    Ok(held)
+}
+
+/// A list of replicas with more of them. `*` are all, and stands for a list that is too long for a setting.
 fn with(list: &str, mut more: BTreeSet<String>) -> String {
     if list.trim() == "*" {
         return list.to_owned();
     }
     let before = list.split(',').map(str::trim).filter(|one| !one.is_empty());
     more.extend(before.map(str::to_owned));
-    more.into_iter().collect::<Vec<_>>().join(",")
+    let list = more.into_iter().collect::<Vec<_>>().join(",");
+    if list.len() > STRING_BYTES_MAX { "*".to_owned() } else { list }
 }
 
 async fn live(cluster: &mut Cluster) -> Result<BTreeSet<i32>, String> {
@@ -66,7 +88,7 @@ async fn live(cluster: &mut Cluster) -> Result<BTreeSet<i32>, String> {
     Ok(brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.broker_id).collect())
 }
 
-/// The topics of which single replicas are held back, as a plan has them be. `*` is somebody's own wish.
+/// The topics of which single replicas are held back, as a plan has them be. `*` may be somebody's own wish.
 ///
 /// # Errors
 /// The cluster's.
@@ -89,18 +111,13 @@ pub(super) async fn end(cluster: &mut Cluster, topics: &BTreeSet<String>) -> Res
     }
     let all: BTreeSet<String> =
         all_partitions(cluster, Vec::new()).await?.into_keys().map(|(topic, _)| topic).collect();
-    let mut holds_elsewhere = false;
-    for topic in all {
-        let set = config::own_settings(cluster, &topic).await?;
-        let held: Vec<&str> = REPLICAS.into_iter().filter(|name| set.contains_key(*name)).collect();
-        if !topics.contains(&topic) {
-            holds_elsewhere |= !held.is_empty();
-        } else if !held.is_empty() {
-            let ends = held.into_iter().map(config::unset).collect();
-            config::alter(cluster, Kind::Topic, &topic, ends, false).await?;
-        }
-    }
-    if holds_elsewhere {
+    let held = held_of(cluster, all).await?;
+    let held: BTreeSet<&String> = held.iter().flat_map(BTreeMap::keys).collect();
+    let (ending, elsewhere): (Vec<_>, Vec<_>) =
+        held.into_iter().partition(|topic| topics.contains(*topic));
+    let ends = ending.into_iter().map(|topic| (topic.as_str(), REPLICAS.map(config::unset).into()));
+    config::alter_topics(cluster, ends.collect()).await?;
+    if !elsewhere.is_empty() {
         return Ok(());
     }
     for broker in live(cluster).await? {
@@ -125,5 +142,12 @@ mod tests {
         assert_eq!(with("", more(&["0:1"])), "0:1");
         assert_eq!(with("0:1, 3:2", more(&["0:1", "1:2"])), "0:1,1:2,3:2");
         assert_eq!(with("*", more(&["0:1"])), "*");
+    }
+
+    #[test]
+    fn more_replicas_than_a_setting_can_name_are_all_of_the_topic() {
+        let of = |count: i32| with("", (0..count).map(|n| format!("{}:1", 1_000 + n)).collect());
+        assert_eq!(of(4_681).len(), STRING_BYTES_MAX - 1);
+        assert_eq!(of(4_682), "*");
     }
 }
