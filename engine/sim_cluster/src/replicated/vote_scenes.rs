@@ -169,7 +169,7 @@ fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
     // More than one fetch brings.
     run.visit(async move |_| {
         let mut connection = connect(active).await;
-        for round in 0..200 {
+        for round in 0..400 {
             let value = Some(vec![format!("0:{}", 1_000_000 + round); 3_000].join(","));
             let name = "leader.replication.throttled.replicas".to_owned();
             let resource = AlterConfigsResource {
@@ -184,13 +184,13 @@ fn a_vote_that_was_taken_long_ago_is_not_asked_for_by_who_copies_a_long_log() {
     });
     run.retire(active, new);
     // It looks at its place between two fetches.
-    let far =
-        Link { delay: (Duration::from_millis(120), Duration::from_millis(120)), ..Link::default() };
-    run.world.set_link(run.machine_of(new), run.machine_of(active), far);
+    let narrow = Link { bytes_per_ms: 4_000, ..Link::default() };
+    run.world.set_link(run.machine_of(active), run.machine_of(new), narrow);
+    let listener = format!("CONTROLLER://{}:{PORT}", address_of(new));
+    run.settings.extend([("process.roles", "controller".to_owned()), ("listeners", listener)]);
     run.start(new);
     run.world.run_for(Duration::from_secs(10));
-    run.heal(new as usize - 1);
-    run.world.run_for(Duration::from_secs(5));
+    assert_eq!(log_of(&run, new).1, log_of(&run, active).1);
     assert_eq!(run.vote_of(new), None);
 }
 
