@@ -676,6 +676,8 @@ fn a_leader_that_has_missed_a_marker_spoils_no_transaction() {
         assert!(leaders.send_in("t", first, 0, (WIDE, 0), 0).await.1);
         first
     });
+    // Here a quiet fetch waits for longer than a follower may lag: the first record can put it out of sync for a moment.
+    run.until_whole_for(Duration::from_millis(100));
     replace_first(&mut run);
     let told = run.visit(async move |mut leaders| {
         let next = leaders.end("t", first, true, 0).await.unwrap();
