@@ -37,12 +37,25 @@ pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
 /// A connection to the controller that is active now, as far as any of them knows.
 ///
 /// # Errors
-/// None of them answers, or none is active at the moment.
+/// None of them answers, none is active at the moment, or they are of another cluster.
 pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
+    match open_any(shard).await? {
+        (connection, cluster_id) if is_own(shard, &cluster_id) => Ok(connection),
+        (_, cluster_id) => Err(format!("the controllers are of another cluster, {cluster_id}")),
+    }
+}
+
+/// The same with its cluster's id, for fetches: they name their cluster, and end this broker if all are of another one.
+///
+/// # Errors
+/// None of them answers, or none is active at the moment.
+pub(super) async fn open_any(shard: &Shard) -> Result<(Connection, String), String> {
     let known = shard.membership.controller.borrow().clone();
     if let Some(address) = known {
         match describe(shard, &address).await {
-            Ok((connection, told)) if is_own(shard, &told.cluster_id) => return Ok(connection),
+            Ok((connection, told)) if is_own(shard, &told.cluster_id) => {
+                return Ok((connection, told.cluster_id));
+            }
             _ => forget(shard),
         }
     }
@@ -54,7 +67,7 @@ pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
     }
     *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
-    Ok(connection)
+    Ok((connection, cluster_id))
 }
 
 /// A fetch of their log behind an offset and the epoch of the record before, and the version in which it is spoken.
@@ -115,7 +128,7 @@ pub(super) fn forget(shard: &Shard) {
 /// every controller that it knows is of that one: a node whose disk was replaced may have begun a new one.
 ///
 /// # Errors
-/// As `open`.
+/// As `open_any`.
 pub(super) async fn find(shard: &Shard) -> Result<(String, String), String> {
     let member = shard.node.config.member.as_ref().expect("only members ask controllers");
     let known = Arc::clone(&shard.membership.controllers.borrow());

@@ -71,8 +71,8 @@ pub(super) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
     };
     let mut told_at = Nanos(0);
     loop {
-        let followed = match controllers::open(&observer.shard).await {
-            Ok(connection) => {
+        let followed = match controllers::open_any(&observer.shard).await {
+            Ok((connection, _)) => {
                 controllers::tell_all(&observer.shard).await;
                 observer.follow(connection).await
             }

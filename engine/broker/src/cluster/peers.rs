@@ -4,14 +4,16 @@ use crate::cluster::controllers::settings_by;
 use crate::shard::shard::Shard;
 use client::{Connection, within};
 use metadata::image::NOBODY;
-use model::{BrokerId, ErrorCode, Offset, TopicPartition, TopicRef};
+use model::{BrokerId, ErrorCode, Offset, TopicId, TopicName, TopicPartition, TopicRef};
 use runtime::buffer::SharedBytes;
 use runtime::clock;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition};
 use wire::header::{finish_frame, read_response_header};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Message,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use wire::{ApiKey, produce};
 
@@ -64,8 +66,10 @@ async fn ask_now<Q: Message, A: Message>(
     request: &Q,
     version_max: i16,
 ) -> Result<A, String> {
+    let address = address_of(shard, broker)?;
     let spare = shard.membership.peers.borrow_mut().get_mut(&broker).and_then(Vec::pop);
-    if let Some(connection) = spare {
+    // Another broker may be where this one was.
+    if let Some(connection) = spare.filter(|(to, _)| *to == address) {
         let began = clock::now();
         match ask_on(shard, connection, broker, request, version_max).await {
             // It may have ended while nobody used it, and so may the others.
@@ -75,23 +79,60 @@ async fn ask_now<Q: Message, A: Message>(
             answered => return answered,
         }
     }
-    let connection = connect(shard, broker).await?;
-    ask_on(shard, connection, broker, request, version_max).await
+    let connection = connect_to(shard, &address).await?;
+    ask_on(shard, (address, connection), broker, request, version_max).await
 }
 
-async fn connect(shard: &Shard, broker: BrokerId) -> Result<Connection, String> {
+fn address_of(shard: &Shard, broker: BrokerId) -> Result<String, String> {
     let member = shard.node.config.member.as_ref().expect("only members have peers");
     let image = shard.image();
     let known = image.brokers.get(&broker).filter(|known| !known.is_fenced);
     let at = known.and_then(|known| known.endpoints.get(&member.listener));
     let (host, port) = at.ok_or_else(|| format!("broker {broker} is not there"))?;
-    Connection::open(&format!("{host}:{port}"), &settings_by(shard, &member.to_brokers)).await
+    Ok(format!("{host}:{port}"))
+}
+
+async fn connect(shard: &Shard, broker: BrokerId) -> Result<Connection, String> {
+    connect_to(shard, &address_of(shard, broker)?).await
+}
+
+async fn connect_to(shard: &Shard, address: &str) -> Result<Connection, String> {
+    let member = shard.node.config.member.as_ref().expect("only members have peers");
+    let mut connection = Connection::open(address, &settings_by(shard, &member.to_brokers)).await?;
+    // Markers name topics, not their ids: another cluster would write them into its own.
+    topic_ids(&mut connection, shard.node.cluster_id(), &[]).await?;
+    Ok(connection)
+}
+
+/// The ids that topics of these names have for the broker at the other end.
+///
+/// # Errors
+/// It is of another cluster, or does not answer.
+pub(crate) async fn topic_ids(
+    connection: &mut Connection,
+    cluster_id: &str,
+    names: &[&TopicName],
+) -> Result<BTreeSet<TopicId>, String> {
+    let named = |name: &&TopicName| MetadataRequestTopic {
+        name: Some(name.to_string()),
+        ..Default::default()
+    };
+    let request = MetadataRequest {
+        topics: Some(names.iter().map(named).collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    let told: MetadataResponse = connection.ask(&request).await?;
+    match told.cluster_id.unwrap_or_default() {
+        there if there == cluster_id => Ok(told.topics.iter().map(|one| one.topic_id).collect()),
+        there => Err(format!("a broker of cluster {there} is there, not one of {cluster_id}")),
+    }
 }
 
 /// Asks on this connection, and keeps it for others.
 async fn ask_on<Q: Message, A: Message>(
     shard: &Shard,
-    mut connection: Connection,
+    (address, mut connection): (String, Connection),
     broker: BrokerId,
     request: &Q,
     version_max: i16,
@@ -101,7 +142,7 @@ async fn ask_on<Q: Message, A: Message>(
     let mut peers = shard.membership.peers.borrow_mut();
     let spare = peers.entry(broker).or_default();
     if spare.len() < SPARE_MAX {
-        spare.push(connection);
+        spare.push((address, connection));
     }
     Ok(answer)
 }

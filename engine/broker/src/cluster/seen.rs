@@ -78,7 +78,7 @@ impl Seen {
 
     /// Whether the active controller lacks it. Of what a snapshot stands for that is known only by its end.
     async fn is_lacked(self, shard: &Shard) -> Result<bool, String> {
-        let (mut connection, mut epoch) = (controllers::open(shard).await?, self.told_in);
+        let (mut connection, mut epoch) = (controllers::open_any(shard).await?.0, self.told_in);
         loop {
             let (request, version) =
                 controllers::fetch(shard, &connection, epoch, (self.offset, self.epoch), 0)?;

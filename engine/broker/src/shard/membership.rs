@@ -23,8 +23,8 @@ pub(crate) struct Membership {
     pub(crate) controller_speaks: RefCell<Arc<Spoken>>,
     /// HOST:PORT of all controllers that one of them named last: by now they may be others than the settings name.
     pub(crate) controllers: RefCell<Arc<Vec<String>>>,
-    /// Connections to other brokers that nobody uses just now.
-    pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<Connection>>>,
+    /// Connections to other brokers that nobody uses just now, each with the address that it went to.
+    pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
     /// Changes that wait for the controller.
     pub(crate) proposed: RefCell<Vec<Proposed>>,
     /// Partitions where a follower may be slow: idle ones are not looked at.
