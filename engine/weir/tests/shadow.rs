@@ -6,9 +6,11 @@
 
 mod common;
 
-use common::{Broker, Client, batch, fetch_all, weir};
+use common::{Broker, Client, batch, fetch_all, is_cluster_of_one, weir};
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -66,6 +68,14 @@ fn committed(client: &mut Client) -> Option<i64> {
     };
     let answer: OffsetFetchResponse = client.ask(&request, 7);
     (answer.error_code == 0).then(|| answer.topics[0].partitions[0].committed_offset).flatten()
+}
+
+/// Whether the metrics at this address say that a copy lacks anything.
+fn lags(metrics: &str) -> bool {
+    let (mut stream, mut text) = (TcpStream::connect(metrics).unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    stream.read_to_string(&mut text).unwrap();
+    text.lines().find_map(|line| line.strip_prefix("weir_shadow_lag_records ")).unwrap() != "0"
 }
 
 /// What a start says that is refused.
@@ -161,4 +171,37 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
     let (error, base) = client.produce("t", -1, &batch(2, 10)).unwrap();
     assert_eq!((error, base), (0, end + 1));
     let _ = (alone.kill(), alone.wait());
+}
+
+#[test]
+fn a_new_cluster_at_the_address_of_a_lost_source_changes_nothing_of_the_copy() {
+    let source = Broker::start(&[]);
+    let mut there = source.client();
+    there.create("t", 2);
+    (0..20).for_each(|_| assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0));
+    let (address, all) = (source.address.clone(), both(&mut there));
+    // On the usual address another test's broker may be given the port first.
+    let metrics = TcpListener::bind("127.0.0.6:0").unwrap().local_addr().unwrap().to_string();
+    let of =
+        ["--weir.shadow.of", &address, "--weir.shards", "2", "--weir.metrics.listen", &metrics];
+    let mut shadow = Broker::start(&of);
+    until("the copy", || both(&mut shadow.client()) == all && !lags(&metrics));
+    let before = topics(&mut shadow.client());
+    // It meets the new one only once that has a topic of the same name, in the same epoch.
+    runtime::process::pause(shadow.child.id());
+    drop((there, source));
+    let controller = if is_cluster_of_one() { ",CONTROLLER://127.0.0.1:0" } else { "" };
+    let stranger = Broker::start(&["--listeners", &format!("{address}{controller}")]);
+    let mut there = stranger.client();
+    there.create("t", 2);
+    assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
+    runtime::process::resume(shadow.child.id());
+    // It looks at its source every five seconds at least.
+    std::thread::sleep(Duration::from_secs(6));
+    assert_eq!(topics(&mut shadow.client()), before);
+    assert!(both(&mut shadow.client()) == all && lags(&metrics));
+    shadow.kill_and_start_again();
+    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(topics(&mut shadow.client()), before);
+    assert!(both(&mut shadow.client()) == all && lags(&metrics));
 }

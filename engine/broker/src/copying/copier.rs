@@ -3,6 +3,7 @@
 //! What is copied counts once it is durable here. Where the source lost the end of a log (an unclean election, a power
 //! cut), the copy gives it up, too. A copy of another cluster never gives up much: it may be all that is left.
 
+use crate::cluster::peers;
 use crate::copying::session::{Asked, Changes, Session, Wanted};
 use crate::copying::source::Source;
 use crate::copying::throttle::{self, At};
@@ -164,8 +165,13 @@ impl Copier {
 
     /// Copies until something is wrong with the connection, and says what.
     async fn copy(&mut self) -> String {
+        // Older sources are fetched from by name.
+        if let Err(why) = self.still_there(&[]).await {
+            return why;
+        }
         loop {
-            let is_there = self.view.source.borrow().brokers.contains_key(&self.broker);
+            let is_there =
+                self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
             if !is_there || self.shard.stopping.get() || self.connection.is_due_for_renewal() {
                 return "its time is over".to_owned();
             }
@@ -173,6 +179,25 @@ impl Copier {
                 return why;
             }
         }
+    }
+
+    /// Those of these partitions whose names still mean their topics at a shadow's source. To be asked after an answer that
+    /// goes by name, and before anything is given up for it: the topic may have been made anew, or the whole cluster.
+    ///
+    /// # Errors
+    /// Another cluster is there, or nobody.
+    async fn still_there<'w>(&mut self, all: &[&'w Wanted]) -> Result<Vec<&'w Wanted>, String> {
+        if self.manner == Manner::Replica {
+            return Ok(all.to_vec());
+        }
+        let cluster_id = self.view.source.borrow().cluster_id.clone();
+        let names: BTreeSet<&TopicName> = all.iter().map(|one| &one.topic).collect();
+        let ids =
+            peers::topic_ids(&mut self.connection, &cluster_id, &Vec::from_iter(names)).await?;
+        let (there, gone): (Vec<_>, Vec<_>) =
+            all.iter().copied().partition(|one| ids.contains(&one.id.topic_id));
+        gone.into_iter().for_each(|one| self.on_error(one, ErrorCode::UnknownTopicId));
+        Ok(there)
     }
 
     /// What the next request is to name.
@@ -244,8 +269,10 @@ impl Copier {
     /// Makes sure that the source has what the copy has (KIP-101): where it does not, the copy's end goes.
     async fn agree(&mut self, wanted: &[Wanted]) -> Result<(), String> {
         let mut by_topic: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
+        let mut asked = Vec::new();
         for one in wanted {
             if let Some(latest) = self.follower.epoch_to_compare(one.position()) {
+                asked.push(one);
                 by_topic.entry(&one.topic).or_default().push(OffsetForLeaderPartition {
                     partition: one.id.partition.0,
                     current_leader_epoch: one.leader_epoch,
@@ -264,8 +291,9 @@ impl Copier {
         // -1: a consumer; -2 would be a broker that tests.
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
         let answer: OffsetForLeaderEpochResponse = self.connection.ask(&request).await?;
+        let asked = self.still_there(&asked).await?;
         let by_name: BTreeMap<(&str, i32), &Wanted> =
-            wanted.iter().map(|one| ((&*one.topic, one.id.partition.0), one)).collect();
+            asked.into_iter().map(|one| ((&*one.topic, one.id.partition.0), one)).collect();
         let mut slice = Slice::begin();
         for topic in answer.topics {
             for told in topic.partitions {
@@ -303,7 +331,7 @@ impl Copier {
                 warning!(
                     "{name}: its leader has nothing of what is here, {start} to {end}: it is copied anew"
                 );
-                let renewed = renewal::renew(&self.shard, one.id).await;
+                let renewed = renewal::renew(&self.shard, one.id, one.leader_epoch).await;
                 renewed.map_err(|why| format!("it cannot be begun anew: {why}"))
             }
             Mend::Rest => Ok(()),
@@ -673,7 +701,9 @@ impl Copier {
             None => {
                 let end = end_offsets(&mut self.connection, &one.topic, &[index]).await?;
                 let end = end.get(&index).copied().map(Offset);
-                self.mend(one, self.follower.on_source_end(one.position(), end)).await;
+                if !self.still_there(&[one]).await?.is_empty() {
+                    self.mend(one, self.follower.on_source_end(one.position(), end)).await;
+                }
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use crate::copying::committed;
 use crate::observe::logging::{error, warning};
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
-use model::{BrokerId, TopicPartition};
+use model::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::{clock, timer};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub(super) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which
 }
 
 async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
-    if let Err(why) = renew(shard, id).await {
+    if let Err(why) = renew(shard, id, None).await {
         error!("partition {id} cannot be begun anew, trying again: {why}");
     }
 }
@@ -87,18 +87,29 @@ fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> 
     (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
 }
 
-/// Gives up what this node has of one of the shard's partitions, and begins it anew, empty.
+/// Gives up what this node has of one of the shard's partitions, and begins it anew, empty. `wanted_in`: not once another
+/// epoch has begun, whose leader may count on it.
 ///
 /// # Errors
 /// The disk's.
-pub(crate) async fn renew(shard: &Rc<Shard>, id: TopicPartition) -> Result<(), String> {
+pub(crate) async fn renew(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    wanted_in: Option<LeaderEpoch>,
+) -> Result<(), String> {
     let owner = shard.id();
     let body = move |first: Rc<Shard>| async move {
         // Nobody else makes or removes partitions meanwhile.
         let turn = first.catalogue().turns.take(());
         turn.come().await;
         let said = |error: StorageError| error.to_string();
-        let dropped = first.call(owner, move |shard| async move { shard.drop_replica(id).await });
+        let dropped = first.call(owner, move |shard| async move {
+            let image = shard.image();
+            let placed =
+                image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+            let is_over = placed.zip(wanted_in).is_some_and(|(now, then)| now.leader_epoch != then);
+            if is_over { Ok(false) } else { shard.drop_replica(id).await }
+        });
         if !dropped.await.map_err(said)? {
             return Ok(());
         }

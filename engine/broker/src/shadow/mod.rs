@@ -34,8 +34,12 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     };
     let (view, mut topics) = (Rc::new(View::default()), topics::Topics::default());
     let (mut cluster, mut told_at) = (None, Nanos(0));
+    // While the source is not seen nobody knows that the copy has all: it lacks one record, at least.
+    let mut is_blind = true;
+    shard.node.shadow.lags_by(1);
     while !shard.stopping.get() {
-        if let Err(why) = look(&shard, &settings, &mut cluster, &mut topics, &view).await {
+        let looked = look(&shard, &settings, &mut cluster, &mut topics, &view).await;
+        if let Err(why) = &looked {
             cluster = None;
             if shard.id() == 0 && clock::now() >= told_at {
                 told_at = clock::now() + TELL_EVERY;
@@ -43,6 +47,9 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             }
         }
         timer::sleep(LOOK_PAUSE).await;
+        // By now those who copy have said what they lack.
+        let was_blind = std::mem::replace(&mut is_blind, looked.is_err());
+        shard.node.shadow.lags_by(i64::from(is_blind) - i64::from(was_blind));
         let is_stale = || view.is_stale.take().then_some(());
         timer::before(Some(clock::now() + LOOK_EVERY), view.changed.until(is_stale)).await;
     }
@@ -64,6 +71,16 @@ async fn look(
     let source = source::ask(cluster).await?;
     if source.cluster_id == shard.node.own_cluster_id {
         return Err("that is this broker itself: weir.shadow.of names another cluster".to_owned());
+    }
+    // The source may be lost, and a new cluster at its address: then this copy is all that is left.
+    let known = view.source.borrow().cluster_id.clone();
+    if known.is_empty() {
+        topics::check(shard, &source.cluster_id).await?;
+    } else if known != source.cluster_id {
+        return Err(format!(
+            "cluster {} is there now, and this is a copy of {known}",
+            source.cluster_id
+        ));
     }
     if shard.id() == 0 {
         topics.take_over(shard, cluster, &source).await?;

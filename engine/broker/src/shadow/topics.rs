@@ -115,14 +115,26 @@ impl Topics {
 }
 
 /// Notes whose copy the directories are, before anything is copied into them.
-async fn note(shard: &Rc<Shard>, cluster_id: &str) -> Result<(), String> {
+async fn note(shard: &Shard, cluster_id: &str) -> Result<(), String> {
+    check(shard, cluster_id).await?;
+    notes::put(&dirs(shard), COPY_OF, cluster_id).await.map_err(|error| error.to_string())
+}
+
+/// Whether the directories may be a copy of this cluster.
+///
+/// # Errors
+/// They are one of another, or the disk's.
+pub(super) async fn check(shard: &Shard, cluster_id: &str) -> Result<(), String> {
     let of = &shard.node.config.shadow.as_ref().expect("only a shadow copies").servers;
-    let dirs: Vec<&Path> = shard.node.dirs.iter().map(|dir| dir.path.as_path()).collect();
-    match notes::noted(&dirs, COPY_OF).await.map_err(|error| error.to_string())? {
+    match notes::noted(&dirs(shard), COPY_OF).await.map_err(|error| error.to_string())? {
         Some(known) if known != cluster_id => Err(format!(
             "log.dirs is a copy of cluster {known}, and {of} is cluster {cluster_id}: name the right one, or give this \
              broker an empty directory"
         )),
-        _ => notes::put(&dirs, COPY_OF, cluster_id).await.map_err(|error| error.to_string()),
+        _ => Ok(()),
     }
+}
+
+fn dirs(shard: &Shard) -> Vec<&Path> {
+    shard.node.dirs.iter().map(|dir| dir.path.as_path()).collect()
 }
