@@ -225,8 +225,9 @@ pub(crate) fn put_topic(out: &mut Vec<u8>, topic: TopicRef<'_>, flexible: bool) 
     }
 }
 
-/// Appends a nullable string.
+/// Appends a nullable string, as much of it as a string may have: an error's text can quote one of full length.
 pub fn put_string(out: &mut Vec<u8>, text: Option<&str>, flexible: bool) {
+    let text = text.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
     if flexible {
         put_unsigned(out, text.map_or(0, |text| text.len() as u64 + 1));
     } else {
@@ -470,6 +471,15 @@ mod tests {
         assert_eq!(read(32_767), Ok(Some(32_767)));
         for bytes in [32_768, 65_535, 65_536, 70_000] {
             assert_eq!(read(bytes), Err(WireError::Count), "{bytes}");
+        }
+    }
+
+    #[test]
+    fn a_text_that_is_too_long_is_cut_between_characters() {
+        for flexible in [false, true] {
+            let mut out = Vec::new();
+            put_string(&mut out, Some(&"é".repeat(20_000)), flexible);
+            assert_eq!(Reader::new(&out).string(flexible), Ok(Some(&*"é".repeat(16_383))));
         }
     }
 }
