@@ -333,7 +333,9 @@ pub(super) async fn execute(
         && rate.is_some()
         && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
     {
-        tell(&format!("a throttle may be left, which `reassign verify` ends: {why}"));
+        tell(&format!(
+            "a throttle may be left; `reassign verify PLAN` ends it, or the same `balance` again: {why}"
+        ));
     }
     begun
 }
