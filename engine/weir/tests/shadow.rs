@@ -15,9 +15,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 use wire::messages::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse, ListOffsetsPartition,
-    ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataResponse,
+    AclCreation, CreateAclsRequest, CreateAclsResponse, DeleteRecordsPartition,
+    DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicState,
+    DeleteTopicsRequest, DeleteTopicsResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, MetadataRequest, MetadataResponse,
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
     OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic,
 };
@@ -68,6 +69,11 @@ fn committed(client: &mut Client) -> Option<i64> {
     };
     let answer: OffsetFetchResponse = client.ask(&request, 7);
     (answer.error_code == 0).then(|| answer.topics[0].partitions[0].committed_offset).flatten()
+}
+
+/// On the usual address another test's broker may be given the port first.
+fn free_address() -> String {
+    TcpListener::bind("127.0.0.6:0").unwrap().local_addr().unwrap().to_string()
 }
 
 /// Whether the metrics at this address say that a copy lacks anything.
@@ -180,8 +186,7 @@ fn a_new_cluster_at_the_address_of_a_lost_source_changes_nothing_of_the_copy() {
     there.create("t", 2);
     (0..20).for_each(|_| assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0));
     let (address, all) = (source.address.clone(), both(&mut there));
-    // On the usual address another test's broker may be given the port first.
-    let metrics = TcpListener::bind("127.0.0.6:0").unwrap().local_addr().unwrap().to_string();
+    let metrics = free_address();
     let of =
         ["--weir.shadow.of", &address, "--weir.shards", "2", "--weir.metrics.listen", &metrics];
     let mut shadow = Broker::start(&of);
@@ -204,4 +209,61 @@ fn a_new_cluster_at_the_address_of_a_lost_source_changes_nothing_of_the_copy() {
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(topics(&mut shadow.client()), before);
     assert!(both(&mut shadow.client()) == all && lags(&metrics));
+}
+
+#[test]
+fn the_lag_is_not_0_while_something_is_not_copied() {
+    const TOPIC: i8 = 2;
+    const DENY: i8 = 2;
+    const ALLOW: i8 = 3;
+    const ALL: i8 = 2;
+    const READ: i8 = 3;
+    let source = Broker::start(&[
+        "--authorizer.class.name=StandardAuthorizer",
+        "--allow.everyone.if.no.acl.found=true",
+    ]);
+    let mut there = source.client();
+    there.create("t", 2);
+    assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
+    let (metrics, disks) = (free_address(), source.dir.path().join("of-shadow"));
+    let dirs = format!("--override=log.dirs={0}/1,{0}/2", disks.display());
+    let of = format!("--weir.shadow.of={}", source.address);
+    let mut shadow =
+        Broker::start(&[&of, &dirs, "--weir.shards=2", "--weir.metrics.listen", &metrics]);
+    until("the copy", || !lags(&metrics));
+
+    // The source is silent, and no connection ends.
+    let silent_at = Instant::now();
+    runtime::process::pause(source.child.id());
+    until("silence", || lags(&metrics));
+    assert!(silent_at.elapsed() < Duration::from_secs(25), "not only when it gives up, after 30 s");
+    runtime::process::resume(source.child.id());
+    until("an answer", || !lags(&metrics));
+
+    // A disk of the copy is gone.
+    let _ = (shadow.child.kill(), shadow.child.wait());
+    std::fs::rename(disks.join("2"), disks.join("away")).unwrap();
+    shadow.kill_and_start_again();
+    std::thread::sleep(Duration::from_secs(2));
+    assert!(lags(&metrics));
+    let _ = (shadow.child.kill(), shadow.child.wait());
+    let _ = std::fs::remove_dir_all(disks.join("2"));
+    std::fs::rename(disks.join("away"), disks.join("2")).unwrap();
+    shadow.kill_and_start_again();
+    until("both disks", || !lags(&metrics));
+
+    // It may see a topic, and not read it.
+    let rule = |(permission_type, operation)| AclCreation {
+        resource_type: TOPIC,
+        resource_name: "t".to_owned(),
+        principal: "User:*".to_owned(),
+        host: "*".to_owned(),
+        operation,
+        permission_type,
+        ..Default::default()
+    };
+    let creations = [(ALLOW, ALL), (DENY, READ)].map(rule).to_vec();
+    let made: CreateAclsResponse = there.ask(&CreateAclsRequest { creations }, 3);
+    assert!(made.results.iter().all(|result| result.error_code == 0));
+    until("a refusal", || lags(&metrics));
 }

@@ -7,7 +7,7 @@ use crate::cluster::peers;
 use crate::copying::session::{Asked, Changes, Session, Wanted};
 use crate::copying::source::Source;
 use crate::copying::throttle::{self, At};
-use crate::copying::view::View;
+use crate::copying::view::{self, View};
 use crate::copying::{committed, renewal};
 use crate::observe::logging::{error, warning, warning_of};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
@@ -24,6 +24,7 @@ use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -123,9 +124,7 @@ impl Copier {
             let address = view.source.borrow().brokers.get(&broker).cloned();
             let Some(address) = address.filter(|_| !shard.stopping.get()) else { break };
             // How much it lacks is not known before it has asked.
-            for id in led_by(&shard, &view, broker).map(|one| one.id) {
-                view.on_lag_unknown(&shard, id);
-            }
+            forget_lags(&shard, &view, broker);
             let opened = Connection::open(&address, &settings).await;
             let was_there = opened.is_ok();
             let why = match opened {
@@ -165,17 +164,19 @@ impl Copier {
 
     /// Copies until something is wrong with the connection, and says what.
     async fn copy(&mut self) -> String {
-        // Older sources are fetched from by name.
+        // Older sources are fetched from by name, and a shadow that has taken a leader's address has the same topic ids.
         if let Err(why) = self.still_there(&[]).await {
             return why;
         }
+        let (shard, view, broker) = (Rc::clone(&self.shard), Rc::clone(&self.view), self.broker);
         loop {
             let is_there =
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
             if !is_there || self.shard.stopping.get() || self.connection.is_due_for_renewal() {
                 return "its time is over".to_owned();
             }
-            if let Err(why) = self.fetch().await {
+            let on_silence = || forget_lags(&shard, &view, broker);
+            if let Err(why) = view::or_silence(&shard, pin!(self.fetch()), on_silence).await {
                 return why;
             }
         }
@@ -183,14 +184,16 @@ impl Copier {
 
     /// Those of these partitions whose names still mean their topics at a shadow's source. To be asked after an answer that
     /// goes by name, and before anything is given up for it: the topic may have been made anew, or the whole cluster.
+    /// With no partitions it checks a new connection, also a replica's.
     ///
     /// # Errors
     /// Another cluster is there, or nobody.
     async fn still_there<'w>(&mut self, all: &[&'w Wanted]) -> Result<Vec<&'w Wanted>, String> {
-        if self.manner == Manner::Replica {
-            return Ok(all.to_vec());
-        }
-        let cluster_id = self.view.source.borrow().cluster_id.clone();
+        let cluster_id = match self.manner {
+            Manner::Replica if !all.is_empty() => return Ok(all.to_vec()),
+            Manner::Replica => self.shard.node.cluster_id().to_owned(),
+            Manner::Client => self.view.source.borrow().cluster_id.clone(),
+        };
         let names: BTreeSet<&TopicName> = all.iter().map(|one| &one.topic).collect();
         let ids =
             peers::topic_ids(&mut self.connection, &cluster_id, &Vec::from_iter(names)).await?;
@@ -263,6 +266,7 @@ impl Copier {
     }
 
     fn rest(&mut self, id: TopicPartition) {
+        self.view.on_lag_unknown(&self.shard, id);
         self.follower.rest(id, now_ms());
     }
 
@@ -321,6 +325,7 @@ impl Copier {
 
     async fn mend(&mut self, one: &Wanted, mend: Mend) {
         let (name, Position { start, end, .. }) = (one.name(), one.position());
+        self.view.on_lag_unknown(&self.shard, one.id);
         let done = match mend {
             Mend::Cut(common) => self.cut(one, common).await,
             Mend::Keep(common) => Err(format!(
@@ -398,7 +403,7 @@ impl Copier {
             self.session.begin_anew();
             // What is on its way would come first.
             self.connection = Connection::open(&self.address, &self.settings).await?;
-            return Ok(());
+            return self.still_there(&[]).await.map(drop);
         };
         let malformed = |error: wire::WireError| format!("malformed Fetch response: {error}");
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
@@ -440,6 +445,10 @@ impl Copier {
         let is_replica = self.manner == Manner::Replica;
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
+        if !is_replica && got.is_empty() {
+            // So Apache Kafka answers a client that is over its quota.
+            forget_lags(&self.shard, &self.view, self.broker);
+        }
         self.until_durable().await;
         let (mut slice, long_at) = (Slice::begin(), clock::now() + Duration::from_millis(100));
         for part in got {
@@ -561,7 +570,7 @@ impl Copier {
         };
         let answer = async {
             let socket = Rc::clone(self.connection.socket.socket());
-            let mut received = std::pin::pin!(self.connection.receive());
+            let mut received = pin!(self.connection.receive());
             // A large answer over a slow link takes any time: only silence ends it.
             loop {
                 let before = socket.receives();
@@ -655,7 +664,9 @@ impl Copier {
         } else {
             self.shard.node.shadow.copied(end.since(before), part.records.len() - rest.len());
         }
-        self.view.on_lag(&self.shard, one.id, (part.high_watermark - end.0).max(0));
+        // What has just come is not durable yet: the next answer says that nothing is lacking.
+        let lacks = (part.high_watermark - end.0).max(i64::from(end > before));
+        self.view.on_lag(&self.shard, one.id, lacks);
         let start = Offset(part.log_start_offset);
         begin_at(hosted, start).await;
         (end > before).then(|| Taken {
@@ -708,6 +719,11 @@ impl Copier {
         }
         Ok(())
     }
+}
+
+/// How much is lacked of what a broker leads is not known.
+fn forget_lags(shard: &Rc<Shard>, view: &View, broker: i32) {
+    led_by(shard, view, broker).for_each(|one| view.on_lag_unknown(shard, one.id));
 }
 
 /// What the source does not keep the copy does not, either.

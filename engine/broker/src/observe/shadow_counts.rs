@@ -10,12 +10,14 @@ pub(crate) struct ShadowCounts {
     bytes: AtomicU64,
     /// Offsets that the copy lacks.
     lag: AtomicI64,
+    /// Partitions of the source that no shard asks for. Below 0 while shards differ about what the source has.
+    left_out: AtomicI64,
 }
 
 impl ShadowCounts {
     /// As Prometheus has them.
     pub(crate) fn put(&self, out: &mut String) {
-        let lag = self.lag.load(Ordering::Relaxed);
+        let lag = self.lag.load(Ordering::Relaxed) + self.left_out.load(Ordering::Relaxed).abs();
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed) as i64;
         for (name, kind, about, value) in [
             ("weir_shadow_records_total", "counter", "Records copied.", count(&self.records)),
@@ -34,5 +36,10 @@ impl ShadowCounts {
     /// The copy lacks so many more, or fewer.
     pub(crate) fn lags_by(&self, change: i64) {
         self.lag.fetch_add(change, Ordering::Relaxed);
+    }
+
+    /// So many more partitions are not copied, or fewer. Each lacks one record, at least.
+    pub(crate) fn leaves_out(&self, change: i64) {
+        self.left_out.fetch_add(change, Ordering::Relaxed);
     }
 }

@@ -7,13 +7,15 @@ mod source;
 mod topics;
 
 use crate::copying::copier::Copier;
-use crate::copying::view::View;
+use crate::copying::view::{self, View};
 use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
 use partition::Manner;
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};
+use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,10 +37,13 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     let (view, mut topics) = (Rc::new(View::default()), topics::Topics::default());
     let (mut cluster, mut told_at) = (None, Nanos(0));
     // While the source is not seen nobody knows that the copy has all: it lacks one record, at least.
-    let mut is_blind = true;
-    shard.node.shadow.lags_by(1);
+    let is_blind = Cell::new(false);
+    let set_blind =
+        |now: bool| shard.node.shadow.lags_by(i64::from(now) - i64::from(is_blind.replace(now)));
+    set_blind(true);
     while !shard.stopping.get() {
-        let looked = look(&shard, &settings, &mut cluster, &mut topics, &view).await;
+        let looks = look(&shard, &settings, &mut cluster, &mut topics, &view);
+        let looked = view::or_silence(&shard, pin!(looks), || set_blind(true)).await;
         if let Err(why) = &looked {
             cluster = None;
             if shard.id() == 0 && clock::now() >= told_at {
@@ -46,29 +51,27 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
                 warning!("nothing is copied from {} until that is mended: {why}", of.servers);
             }
         }
+        set_blind(looked != Ok(true));
         timer::sleep(LOOK_PAUSE).await;
-        // By now those who copy have said what they lack.
-        let was_blind = std::mem::replace(&mut is_blind, looked.is_err());
-        shard.node.shadow.lags_by(i64::from(is_blind) - i64::from(was_blind));
         let is_stale = || view.is_stale.take().then_some(());
         timer::before(Some(clock::now() + LOOK_EVERY), view.changed.until(is_stale)).await;
     }
 }
 
-/// Sees what the source is now, and has somebody copy from each of its brokers.
+/// Sees what the source is now, and has somebody copy from each of its brokers. False: a topic could not be seen.
 async fn look(
     shard: &Rc<Shard>,
     settings: &Settings,
     cluster: &mut Option<Cluster>,
     topics: &mut topics::Topics,
     view: &Rc<View>,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let of = shard.node.config.shadow.as_ref().expect("looked at before");
     let cluster = match cluster {
         Some(cluster) => cluster,
         None => cluster.insert(Cluster::open(&of.servers, settings).await?),
     };
-    let source = source::ask(cluster).await?;
+    let (source, is_all) = source::ask(cluster).await?;
     if source.cluster_id == shard.node.own_cluster_id {
         return Err("that is this broker itself: weir.shadow.of names another cluster".to_owned());
     }
@@ -100,5 +103,5 @@ async fn look(
         }
     }
     view.see(shard, source);
-    Ok(())
+    Ok(is_all)
 }

@@ -5,8 +5,10 @@ use client::Cluster;
 use model::{TopicId, TopicName};
 use std::collections::BTreeMap;
 
-pub(super) async fn ask(cluster: &mut Cluster) -> Result<Source, String> {
+/// The source, and whether that is all of it: a topic that comes with an error is left out.
+pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String> {
     let told = cluster.metadata(None).await?;
+    let is_all = told.topics.iter().all(|topic| topic.error_code == 0);
     let mut topics = BTreeMap::new();
     // What cannot be told of a topic at the moment is told soon.
     for topic in told.topics.into_iter().filter(|topic| topic.error_code == 0) {
@@ -37,5 +39,5 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<Source, String> {
     }
     let at = |node: &client::Node| (node.id, node.address.clone());
     let brokers = cluster.nodes().iter().map(at).collect();
-    Ok(Source { cluster_id: told.cluster_id.unwrap_or_default(), brokers, topics })
+    Ok((Source { cluster_id: told.cluster_id.unwrap_or_default(), brokers, topics }, is_all))
 }
