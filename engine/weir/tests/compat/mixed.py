@@ -284,7 +284,8 @@ def hand_over_what_only_weir_writes(controllers):
         for decider in deciders:
             os.kill(decider, signal.SIGSTOP)
         time.sleep(SESSION_S + 1)
-        assert has_offset(WEIRS[5]) and next_epoch(WEIRS[5], first) == (0, second)
+        assert has_offset(WEIRS[5])
+        assert (told := next_epoch(WEIRS[5], first)) == (0, second), (told, first, second)
         # 47: fenced. A refusal writes no record.
         assert next_epoch(WEIRS[5], (second[0], 99))[0] == 47
     finally:
