@@ -239,6 +239,7 @@ impl TransactionCoordinator {
         }
         let transaction = self.transactions.get_mut(id).expect("looked at above");
         let is_exhausted = |epoch: i16| epoch >= EPOCH_LAST;
+        let expected = expected.filter(|stated| is_meant(*stated, transaction.producer));
         if let Some(expected) = expected {
             let came_back = Some(expected.id) == transaction.previous_id
                 && is_exhausted(expected.epoch)
@@ -523,6 +524,12 @@ impl TransactionCoordinator {
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
+}
+
+/// Whether a client means the producer that it states. Some say 0 and 0 where they have none; but Apache Kafka's brokers give
+/// out the id 0, too.
+fn is_meant(stated: Producer, holder: Producer) -> bool {
+    stated.id.0 > 0 || stated.epoch > 0 || stated.id == holder.id
 }
 
 #[cfg(test)]
@@ -916,5 +923,20 @@ mod tests {
         rig.settle();
         rig.complete();
         assert_eq!(rig.init(None).unwrap().id, ProducerId(999));
+    }
+
+    #[test]
+    fn id_0_in_epoch_0_is_nobody_unless_it_was_given_out() {
+        let zero = Producer { id: ProducerId(0), epoch: 0 };
+        let mut rig = Rig::new();
+        let first = rig.init(Some(zero)).unwrap();
+        assert_eq!(rig.init(Some(zero)), Ok(at(first, 1)));
+
+        let mut rig = Rig { fresh: -1, ..Rig::new() };
+        assert_eq!(rig.init(None), Ok(zero));
+        assert_eq!(rig.init(Some(zero)), Ok(at(zero, 1)));
+        assert_eq!(rig.init(Some(zero)), Ok(at(zero, 1)), "it asks again");
+        assert_eq!(rig.init(None), Ok(at(zero, 2)));
+        assert_eq!(rig.init(Some(zero)), Err(ErrorCode::ProducerFenced));
     }
 }

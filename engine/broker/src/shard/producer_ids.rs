@@ -63,7 +63,7 @@ impl ProducerIds {
         Ok(ProducerId(block.next().expect("no block is empty")))
     }
 
-    /// The same, of blocks that came from elsewhere.
+    /// The same, of blocks that came from elsewhere. Never 0, which some clients say where they have none.
     ///
     /// # Errors
     /// None has come yet.
@@ -73,7 +73,7 @@ impl ProducerIds {
             *block = std::mem::take(&mut *self.spare.borrow_mut());
             self.changed.notify();
         }
-        block.next().map(ProducerId).ok_or(ErrorCode::CoordinatorLoadInProgress)
+        block.find(|id| *id != 0).map(ProducerId).ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
     pub(crate) fn wants_more(&self) -> bool {
@@ -101,6 +101,13 @@ mod tests {
                 assert!(given.insert(id), "{id} is given out twice");
             }
         }
+    }
+
+    #[test]
+    fn a_clusters_first_id_is_1() {
+        let ids = ProducerIds::default();
+        ids.give(0..BLOCK_IDS);
+        assert_eq!(ids.take_given(), Ok(ProducerId(1)));
     }
 
     #[test]

@@ -54,9 +54,7 @@ async fn init(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    // Some clients say 0 and 0 where they have none.
-    let stated =
-        asked.producer_id.zip(asked.producer_epoch).filter(|(id, epoch)| *id > 0 || *epoch > 0);
+    let stated = asked.producer_id.zip(asked.producer_epoch);
     let has = stated.map(|(id, epoch)| Producer { id: ProducerId(id), epoch });
     let (name, timeout_ms) = (id.clone(), asked.transaction_timeout_ms);
     let step = transactions.step(&id, move |here, coordinator, now| {
