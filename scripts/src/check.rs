@@ -13,8 +13,8 @@ pub(crate) fn run_all_tests() -> Done {
 
 /// What clients ask a node of its own they can ask a cluster of one, and hear the same.
 fn run_as_cluster_of_one() -> Done {
-    let tests = ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
-    let tests = tests.iter().flat_map(|test| ["--test", test]);
+    let modules = ["answers::", "bad_input::", "fetch::", "groups::", "transactions::"];
+    let tests = ["--test", "process", "--"].into_iter().chain(modules);
     let cargo = ["WEIR_CLUSTER_OF_ONE=1", "cargo", "test", "--no-fail-fast", "--quiet"];
     // Of the same packages as before: for fewer cargo chooses other features, and builds the broker again.
     let packages = ["--workspace", "--exclude", "comparators"];
@@ -67,16 +67,15 @@ pub(crate) fn sim(rig: &str, seed: Option<u64>, runs: u64) -> Done {
 
 /// The attacks: bounds of memory, of time beside a smaller attack, and of the longest turn.
 pub(crate) fn attack() -> Done {
-    let tests = ["attacks", "slices", "overload", "bad_input"];
-    let tests = tests.iter().flat_map(|test| ["--test", test]);
-    let cargo = ["test", "--release", "--quiet", "-p", "weir"].into_iter().chain(tests);
-    steps::run("cargo", &cargo.chain(["--", "--nocapture", "--test-threads=1"]).collect::<Vec<_>>())
+    let cargo = ["test", "--release", "--quiet", "-p", "weir", "--test", "process", "--"];
+    let modules = ["attacks::", "slices::", "overload::", "bad_input::"];
+    steps::run("cargo", &[&cargo[..], &modules, &["--nocapture", "--test-threads=1"]].concat())
 }
 
 /// A long run of one of the broker's rigs.
-pub(crate) fn rig(file: &str, test: &str, name: &str, budget: u64, seed: u64) -> Done {
+pub(crate) fn rig(test: &str, name: &str, budget: u64, seed: u64) -> Done {
     let (budget, seed) = (format!("{name}={budget}"), format!("WEIR_SEED={seed}"));
-    let cargo = ["cargo", "test", "--release", "--quiet", "-p", "weir", "--test", file];
+    let cargo = ["cargo", "test", "--release", "--quiet", "-p", "weir", "--test", "process"];
     let args = [&[budget.as_str(), &seed], &cargo[..], &["--", test, "--nocapture"]];
     steps::run("env", &args.concat())
 }

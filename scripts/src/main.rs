@@ -229,17 +229,17 @@ fn main() -> ExitCode {
             differential::run(seed, runs, &only, rights)
         }
         Verb::Sim { rig, seed, runs } => check::sim(&rig, seed, runs),
-        Verb::Kill { cycles, seed } => check::rig("storage", "kill_9", "WEIR_KILLS", cycles, seed),
+        Verb::Kill { cycles, seed } => check::rig("storage::kill_9", "WEIR_KILLS", cycles, seed),
         Verb::Mixed { kills } => mixed::run_apart(kills),
         Verb::Chaos { troubles, seed } => {
             suites::franz_go().and_then(|franz_go| mixed::run_chaos(troubles, seed, &franz_go))
         }
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {
-            check::rig("overload", "bounded", "WEIR_CONNECTIONS", connections, 1)
+            check::rig("bounded", "WEIR_CONNECTIONS", connections, 1)
         }
         Verb::PowerCut { images, seed } => {
-            check::rig("power_cut", "power_cut", "WEIR_IMAGES", images, seed)
+            check::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { share: true, .. } => mutants::run_some(),
         Verb::Mutants { only, runs, update, .. } => mutants::run(&only, runs, update),

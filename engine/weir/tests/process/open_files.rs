@@ -1,9 +1,6 @@
 //! Few files may be open: partitions and connections beyond that are served all the same, or wait.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, fetch_all};
+use crate::common::{Broker, Client, batch, fetch_all};
 use std::time::Duration;
 use wire::ApiKey;
 use wire::messages::{ApiVersionsRequest, Message};

@@ -1,9 +1,6 @@
 //! Answers that programs written for Apache Kafka rest on, as Kafka 4.1 gives them.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, body};
+use crate::common::{Broker, Client, batch, body};
 use model::TopicId;
 use wire::ApiKey;
 use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
@@ -212,7 +209,7 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
     assert_eq!(change(4, "1", &[("leader.replication.throttled.rate", delete, None)]), 0);
     // Only controllers can change what holds for a broker.
     let is_changed = change(4, "1", &[("log.retention.ms", set, Some("1"))]) == 0;
-    assert_eq!(is_changed, common::is_cluster_of_one());
+    assert_eq!(is_changed, crate::common::is_cluster_of_one());
     let describe = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: 2,
@@ -438,7 +435,7 @@ fn the_broker_tells_its_settings_with_their_types_and_addresses() {
     // All brokers together: what was set at run time. A cluster sets one thing when it begins (KIP-966).
     let all = describe("");
     let names: Vec<&str> = all.configs.iter().map(|one| one.name.as_str()).collect();
-    let expected = common::is_cluster_of_one().then_some("min.insync.replicas");
+    let expected = crate::common::is_cluster_of_one().then_some("min.insync.replicas");
     assert_eq!((all.error_code, &names[..]), (0, expected.as_slice()));
     assert_eq!(describe("2").error_code, 42);
 }

@@ -1,10 +1,7 @@
 //! `weir topic | group | config | transaction | cluster` as people use them: tables, JSON, exit codes.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::sharer::{Sharer, given};
-use common::{Broker, batch};
+use crate::common::sharer::{Sharer, given};
+use crate::common::{Broker, batch};
 use serde_json::Value;
 use std::process::{Command, Output};
 use wire::messages::{
@@ -284,7 +281,7 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
     });
     broker.kill_and_start_with(&[&dirs(&new)]);
     assert_eq!((oldest(&old), oldest(&new)), (None, written_ms), "retention goes by that time");
-    let (found, error) = common::fetch_all(&mut broker.client(), 0, 0);
+    let (found, error) = crate::common::fetch_all(&mut broker.client(), 0, 0);
     assert_eq!((found.len() as i64, error), (end, model::ErrorCode::None));
 }
 

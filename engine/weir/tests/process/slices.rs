@@ -1,9 +1,6 @@
 //! Work that a client decides on comes in slices: what the broker's own watchdog counted as long turns, after each.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, at_one_of_three_tries};
+use crate::common::{Broker, Client, at_one_of_three_tries};
 use model::{BatchBuilder, Compression, Producer, ProducerId};
 use runtime::random::Random;
 use std::collections::BTreeMap;

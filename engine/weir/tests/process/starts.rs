@@ -1,10 +1,7 @@
 //! The real program and its starts: directories that are missing or spoilt, full disks, journals and catalogs that are
 //! gone or old. Nothing acknowledged is made anew, nothing refused is served before it is mended.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod common;
-
-use common::{Client, Mounted, batch, fetch_all};
+use crate::common::{Client, Mounted, batch, fetch_all};
 use model::ErrorCode;
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader, Write};
@@ -529,7 +526,7 @@ fn a_value_that_is_too_long_is_refused_and_the_catalog_stays_readable() {
         client.send(&frame);
         // Refused in an answer, or as what no client may send.
         if let Some(payload) = client.receive() {
-            let mut body = common::body(&payload, wire::ApiKey::CreateTopics, 7);
+            let mut body = crate::common::body(&payload, wire::ApiKey::CreateTopics, 7);
             let response: CreateTopicsResponse =
                 wire::messages::Message::decode(&mut body, 7).unwrap();
             assert_ne!(response.topics[0].error_code, 0, "{length}");

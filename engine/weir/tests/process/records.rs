@@ -1,9 +1,6 @@
 //! Batches whose records are not what their header says: refused where they enter, or harmless where they are stored.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, fetch_all};
+use crate::common::{Broker, Client, fetch_all};
 use model::varint::put_signed;
 use model::{Compression, ErrorCode, crc32c};
 use std::time::{SystemTime, UNIX_EPOCH};

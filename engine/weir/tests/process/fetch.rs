@@ -1,9 +1,6 @@
 //! Fetches that wait, over partitions of several shards: what comes is told at once, to everyone, in order.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, body};
+use crate::common::{Broker, Client, batch, body};
 use model::RecordBatch;
 use runtime::random::Random;
 use std::collections::BTreeMap;

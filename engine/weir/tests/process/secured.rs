@@ -1,10 +1,7 @@
 //! The real program with logins, rights and TLS: who gets how far, also after a kill, and with nodes that know each other.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::sharer::Sharer;
-use common::{Broker, Client, batch, fetch_all, free_port, weir};
+use crate::common::sharer::Sharer;
+use crate::common::{Broker, Client, batch, fetch_all, free_port, weir};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use runtime::fs::TemporaryDir;

@@ -2,11 +2,8 @@
 //! becomes of the copy when it goes on by itself.
 
 // The client's side waits on the real clock.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, fetch_all, is_cluster_of_one, weir};
+use crate::common::{Broker, Client, batch, fetch_all, is_cluster_of_one, weir};
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

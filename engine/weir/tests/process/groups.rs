@@ -1,10 +1,7 @@
 //! Consumer groups, offsets, settings and fetch sessions of the real program, byte by byte: what a
 //! client is promised, what it is refused, and what is left after kill -9.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, Mounted, batch};
+use crate::common::{Broker, Client, Mounted, batch};
 use coordinator::{StoredRecord, read_record};
 use model::{Compression, ErrorCode, LeaderEpoch, RecordBatch};
 use std::collections::BTreeMap;

@@ -1,9 +1,6 @@
 //! What the program says to those who start it wrongly, and what it takes from files of others.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod common;
-
-use common::weir;
+use crate::common::weir;
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;

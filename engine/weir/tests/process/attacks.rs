@@ -1,10 +1,7 @@
 //! Requests of a few kilobytes that once held a broker's memory or its threads: each beside a client that does nothing
 //! wrong and is answered. Bounds are of memory, and of processor time in relation to a smaller attack.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, at_one_of_three_tries, batch};
+use crate::common::{Broker, Client, at_one_of_three_tries, batch};
 use model::{BatchBuilder, Compression, TopicId};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -244,7 +241,7 @@ fn a_log_that_nobody_reads_stops_nothing() {
     let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
     let args = ["--data-dir", dir.path().to_str().unwrap(), "--listen", "127.0.0.1:0"];
     let mut child =
-        common::weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        crate::common::weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
@@ -378,7 +375,7 @@ fn a_group_has_a_size() {
         client.send(&frame);
         // Who fits in waits for the others.
         if let Some(payload) = client.receive() {
-            let mut body = common::body(&payload, ApiKey::JoinGroup, 2);
+            let mut body = crate::common::body(&payload, ApiKey::JoinGroup, 2);
             let response = JoinGroupResponse::decode(&mut body, 2).unwrap();
             refused += usize::from(response.error_code == 81);
         }

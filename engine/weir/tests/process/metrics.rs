@@ -1,10 +1,7 @@
 //! What Prometheus is told, and who else may knock there.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::sharer::{Sharer, said};
-use common::{Broker, Client, batch, body};
+use crate::common::sharer::{Sharer, said};
+use crate::common::{Broker, Client, batch, body};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};

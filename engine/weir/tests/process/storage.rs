@@ -1,9 +1,6 @@
 //! The real program and its disk: kill -9 under load, deletion, a disk that fills up and empties.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Client, Mounted, batch};
+use crate::common::{Client, Mounted, batch};
 use model::record_batch::BatchBuilder;
 use model::{Compression, crc32c};
 use runtime::fs::TemporaryDir;
@@ -81,7 +78,7 @@ fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&str, &
 
 /// Every batch of a partition from `offset` on; nothing may stand in the way.
 fn fetch_all(client: &mut Client, partition: i32, offset: i64) -> BTreeMap<i64, u32> {
-    let (found, error) = common::fetch_all(client, partition, offset);
+    let (found, error) = crate::common::fetch_all(client, partition, offset);
     assert_eq!(error, model::ErrorCode::None, "partition {partition}");
     found
 }
@@ -371,7 +368,7 @@ fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
     let Some((disk, _image)) = Mounted::image("mkfs.ext4", &["-q"], 256 << 20) else {
         return println!("skipped: no file system can be mounted");
     };
-    let broker = common::Broker::start_under(disk.0.path(), &["--weir.shards", "1"]);
+    let broker = crate::common::Broker::start_under(disk.0.path(), &["--weir.shards", "1"]);
     let (mut writer, mut reader) = (broker.client(), broker.client());
     writer.create("t", 1);
     writer.create("new", 1);
@@ -384,7 +381,7 @@ fn a_file_that_cannot_be_made_yet_holds_up_nobody_else() {
         let first = scope.spawn(|| writer.produce("new", 1, &batch(1, 10)));
         let _frozen = frozen;
         std::thread::sleep(Duration::from_millis(200));
-        assert_eq!(common::fetch_all(&mut reader, 0, 0).0.len(), 1);
+        assert_eq!(crate::common::fetch_all(&mut reader, 0, 0).0.len(), 1);
         assert!(!first.is_finished(), "the disk stands still");
     });
 }

@@ -1,10 +1,7 @@
 //! Clients that ask and do not read, or send and do not end: the broker's memory stays within what is
 //! configured, and everyone else is served.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, body, fetch_all};
+use crate::common::{Broker, Client, batch, body, fetch_all};
 use model::RecordBatch;
 use std::io::ErrorKind::ConnectionReset;
 use std::io::{Read, Write};

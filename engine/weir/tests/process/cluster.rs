@@ -1,9 +1,6 @@
 //! Three programs that are a cluster: how it begins, what it refuses, and what is left when all of them are killed.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod common;
-
-use common::{
+use crate::common::{
     Broker, Client, Mounted, at_one_of_three_tries, batch, fetch_all, weir, weir_with_open_files,
 };
 use model::ErrorCode;
@@ -19,7 +16,7 @@ use wire::messages::*;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn free_ports<const N: usize>() -> [u16; N] {
-    [(); N].map(|()| common::free_port())
+    [(); N].map(|()| crate::common::free_port())
 }
 
 /// Makes a topic; it may be there from a try whose answer was that the controller has changed.

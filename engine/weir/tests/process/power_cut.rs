@@ -5,11 +5,8 @@
 //! image is what a flush had made safe plus any part of what came later: dropped, torn at 512 bytes,
 //! kept. Each is mounted and served again: what was acknowledged before that flush must be there.
 //! Needs root, FUSE, loop devices and mkfs; says so and passes where they are not to be had.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod common;
-
-use common::{Client, batch};
+use crate::common::{Client, batch};
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
     Generation, INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty,
@@ -263,7 +260,7 @@ fn load(address: &str, device: &Mutex<Device>, seed: u64) -> Vec<Acked> {
 
 /// Every batch of a partition. The cut may have come before the topic was made: then there is none.
 fn fetch_all(client: &mut Client, partition: i32) -> BTreeMap<i64, u32> {
-    common::fetch_all(client, partition, 0).0
+    crate::common::fetch_all(client, partition, 0).0
 }
 
 /// What a power cut may leave: all before flush number `flush`, and any part of what came after.

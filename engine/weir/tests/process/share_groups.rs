@@ -1,11 +1,8 @@
 //! Share groups of the real program, byte by byte: what members are given, what they are refused, and what is left after
 //! kill -9.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::sharer::{Sharer, given, said, set_on_group, set_on_topic};
-use common::{Broker, Client, batch, visit_all};
+use crate::common::sharer::{Sharer, given, said, set_on_group, set_on_topic};
+use crate::common::{Broker, Client, batch, visit_all};
 use model::{BatchBuilder, Compression, ErrorCode};
 use std::time::{Duration, Instant};
 use wire::fetch::FetchAsk;

@@ -1,10 +1,7 @@
 //! Bad input to the real program: each gets Kafka's error or a closed connection, and nothing else
 //! is disturbed. Bad directories and flags: one clear line and an exit code.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{Broker, Client, batch, body, weir};
+use crate::common::{Broker, Client, batch, body, weir};
 use model::{TopicId, crc32c};
 use runtime::fs::TemporaryDir;
 use std::time::Duration;

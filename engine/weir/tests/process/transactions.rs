@@ -2,12 +2,9 @@
 //! of KIP-890 send, what only a faulty or hostile one sends, and kill -9 in between.
 
 // The client's side waits on the real clock.
-#![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::sharer::{Sharer, given, said, set_on_group};
-use common::{Broker, Client, body};
+use crate::common::sharer::{Sharer, given, said, set_on_group};
+use crate::common::{Broker, Client, body};
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode, Producer, ProducerId, RecordBatch, TopicRef};
 use std::time::{Duration, Instant};
@@ -472,7 +469,7 @@ fn a_compacted_topic_keeps_the_newest_of_each_key_through_kill_9() {
         next
     };
     let found = |client: &mut Client| {
-        let (batches, _) = common::fetch_all_records(client);
+        let (batches, _) = crate::common::fetch_all_records(client);
         let mut newest = std::collections::BTreeMap::new();
         let mut offsets = Vec::new();
         for (offset, key, value) in batches {
@@ -501,7 +498,7 @@ fn a_compacted_topic_keeps_the_newest_of_each_key_through_kill_9() {
         client = broker.client();
     }
     // A record without a key is refused, by its place.
-    let keyless = common::batch(1, 10);
+    let keyless = crate::common::batch(1, 10);
     let refused = client.produce("t", 1, &keyless).unwrap().0;
     assert_eq!(ErrorCode::from_code(refused), ErrorCode::InvalidRecord);
 }

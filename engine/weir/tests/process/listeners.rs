@@ -1,10 +1,7 @@
 //! The real program with several listeners: whoever comes through one is told that one's address, in every answer that
 //! names a broker; and how often connections may begin.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod common;
-
-use common::{Broker, Client, weir};
+use crate::common::{Broker, Client, weir};
 use model::LeaderEpoch;
 use runtime::fs::TemporaryDir;
 use std::collections::BTreeSet;

@@ -1,0 +1,29 @@
+//! Process-level tests: each one starts the `weir` binary and talks to it as a client would.
+//!
+//! They share one test binary, because every binary links the whole broker.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod admin;
+mod answers;
+mod attacks;
+mod bad_input;
+mod cluster;
+mod command_line;
+mod fetch;
+mod groups;
+mod listeners;
+mod metrics;
+mod open_files;
+mod overload;
+mod power_cut;
+mod records;
+mod secured;
+mod shadow;
+mod share_groups;
+mod slices;
+mod starts;
+mod storage;
+mod transactions;
