@@ -9,6 +9,8 @@ use runtime::fs::TemporaryDir;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -385,12 +387,14 @@ pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<Found>, ErrorCode) 
     (found, error)
 }
 
-/// A port that no other test gets while it is not in use: the kernel gives out none so low.
+/// A port that no other test gets until this process ends, also while nothing listens on it. The
+/// kernel assigns no port this low, and tests reserve one by binding an abstract socket of its name.
 pub(crate) fn free_port() -> u16 {
-    use std::sync::atomic::{AtomicU16, Ordering};
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + (std::process::id() % 40) as u16 * 200;
-    std::iter::repeat_with(|| first + GIVEN.fetch_add(1, Ordering::Relaxed))
-        .find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err())
-        .unwrap()
+    let reserve = |port: &u16| {
+        let name = SocketAddr::from_abstract_name(format!("weir-test-port-{port}")).unwrap();
+        let is_reserved = UnixListener::bind_addr(&name).map(std::mem::forget).is_ok();
+        is_reserved && TcpStream::connect(("127.0.0.1", *port)).is_err()
+    };
+    let first = 10_000 + (std::process::id() % 100) as u16 * 40;
+    (first..15_000).find(reserve).expect("a free port")
 }

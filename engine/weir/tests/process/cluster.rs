@@ -623,7 +623,9 @@ fn requests_that_never_end_hold_little_of_a_controllers_memory() {
 
 #[test]
 fn a_controller_on_a_full_disk_waits_for_space() {
-    let Some(small) = Mounted::tmpfs(1 << 20) else { return };
+    let Some(small) = Mounted::tmpfs(1 << 20) else {
+        return println!("skipped: no tmpfs may be mounted here");
+    };
     let metadata = format!("--metadata.log.dir={}", small.0.path().display());
     let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let data = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
@@ -907,7 +909,9 @@ fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
 
 #[test]
 fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
-    let Some(small) = Mounted::tmpfs(1 << 20) else { return };
+    let Some(small) = Mounted::tmpfs(1 << 20) else {
+        return println!("skipped: no tmpfs may be mounted here");
+    };
     let mut broker = alone_with_a_record();
     let _ = broker.child.kill();
     let _ = broker.child.wait();

@@ -4,7 +4,7 @@
 //! write and flush is kept in order; each acknowledgement notes how many flushes were done. A crash
 //! image is what a flush had made safe plus any part of what came later: dropped, torn at 512 bytes,
 //! kept. Each is mounted and served again: what was acknowledged before that flush must be there.
-//! Needs root, FUSE, loop devices and mkfs; says so and passes where they are not to be had.
+//! Needs root, FUSE, loop devices and mkfs; the check lists the tests as skipped without them.
 
 use crate::common::{Client, batch};
 use fuser::{
@@ -165,19 +165,27 @@ fn run(program: &str, args: &[&OsStr]) -> bool {
 }
 
 /// A file system on an image, mounted until dropped.
-struct Mounted(PathBuf);
+struct Mounted(PathBuf, &'static FileSystem);
 
 impl Mounted {
-    fn new(image: &Path, at: PathBuf) -> Option<Self> {
+    fn new(file_system: &'static FileSystem, image: &Path, at: PathBuf) -> Option<Self> {
         std::fs::create_dir_all(&at).ok()?;
-        let args = [OsStr::new("-o"), OsStr::new("loop"), image.as_os_str(), at.as_os_str()];
-        run("mount", &args).then_some(Self(at))
+        let args =
+            [OsStr::new("-o"), OsStr::new(file_system.options), image.as_os_str(), at.as_os_str()];
+        run("mount", &args).then(|| Self(at, file_system))
     }
 }
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        let _ = run("umount", &[self.0.as_os_str()]);
+        // The kernel closes the files of a killed broker's io_uring after the process has ended.
+        let is_unmounted = (0..600).any(|_| {
+            let is_done = run("umount", &[self.0.as_os_str()]);
+            std::thread::sleep(Duration::from_millis(if is_done { 0 } else { 100 }));
+            is_done
+        });
+        let (at, mkfs) = (self.0.display(), self.1.mkfs);
+        assert!(is_unmounted || std::thread::panicking(), "cannot unmount {at} ({mkfs})");
     }
 }
 
@@ -303,11 +311,15 @@ fn mount_device(dir: &Path) -> Option<(BackgroundSession, Arc<Mutex<Device>>)> {
 struct FileSystem {
     mkfs: &'static str,
     quietly: &'static [&'static str],
+    /// Mount options. Every crash image has the UUID of the device that it was made from.
+    options: &'static str,
 }
 
-const EXT4: FileSystem = FileSystem { mkfs: "mkfs.ext4", quietly: &["-q", "-F"] };
-const XFS: FileSystem = FileSystem { mkfs: "mkfs.xfs", quietly: &["-q", "-f"] };
-const BTRFS: FileSystem = FileSystem { mkfs: "mkfs.btrfs", quietly: &["-q", "-f"] };
+const EXT4: FileSystem = FileSystem { mkfs: "mkfs.ext4", quietly: &["-q", "-F"], options: "loop" };
+const XFS: FileSystem =
+    FileSystem { mkfs: "mkfs.xfs", quietly: &["-q", "-f"], options: "loop,nouuid" };
+const BTRFS: FileSystem =
+    FileSystem { mkfs: "mkfs.btrfs", quietly: &["-q", "-f"], options: "loop" };
 
 /// A file system on a device that remembers, until dropped.
 struct Disk {
@@ -319,7 +331,7 @@ struct Disk {
 
 impl Disk {
     /// `None`, and a line that says why, where this machine does not allow it.
-    fn mount(file_system: &FileSystem) -> Option<Self> {
+    fn mount(file_system: &'static FileSystem) -> Option<Self> {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-power").unwrap();
         let Some((session, device)) = mount_device(dir.path()) else {
             println!("skipped: FUSE cannot be mounted here");
@@ -332,7 +344,7 @@ impl Disk {
             println!("skipped: {} does not work here", file_system.mkfs);
             return None;
         }
-        let Some(mounted) = Mounted::new(&disk, dir.path().join("mnt")) else {
+        let Some(mounted) = Mounted::new(file_system, &disk, dir.path().join("mnt")) else {
             println!("skipped: loop devices cannot be mounted here");
             return None;
         };
@@ -375,7 +387,7 @@ fn a_failing_disk_takes_its_directory_offline_and_the_other_goes_on() {
     drop(mounted);
     // Mended: what was acknowledged before is there.
     let disk = dir.path().join("fuse/disk");
-    let mounted = Mounted::new(&disk, dir.path().join("mnt")).expect("ext4 recovers");
+    let mounted = Mounted::new(&EXT4, &disk, dir.path().join("mnt")).expect("ext4 recovers");
     let broker = Broker::start_in(OsStr::new(&dirs));
     let mut client = Client::connect(&broker.1);
     for partition in 0..PARTITIONS {
@@ -452,7 +464,7 @@ fn what_was_acknowledged_survives_a_power_cut_under_btrfs() {
 }
 
 /// Cuts the power at so many moments, unless `WEIR_IMAGES` says how many.
-fn survives_power_cuts(file_system: &FileSystem, images: u64) {
+fn survives_power_cuts(file_system: &'static FileSystem, images: u64) {
     let number = |name: &str| std::env::var(name).ok().and_then(|n| n.parse().ok());
     let (images, seed) =
         (number("WEIR_IMAGES").unwrap_or(images), number("WEIR_SEED").unwrap_or(1));
@@ -469,7 +481,7 @@ fn survives_power_cuts(file_system: &FileSystem, images: u64) {
     for number in 0..images {
         let flush = before + random.below((device.flushes.len() - before) as u64) as usize;
         write_image(&device, flush, &mut random, &image);
-        let mounted = Mounted::new(&image, dir.path().join("crash"));
+        let mounted = Mounted::new(file_system, &image, dir.path().join("crash"));
         let mounted = mounted.expect("the file system recovers");
         let broker = Broker::start(&mounted.0);
         let mut client = Client::connect(&broker.1);
