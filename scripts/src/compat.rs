@@ -23,18 +23,18 @@ pub(crate) fn run() -> Done {
     std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
     let mut skipped = Vec::new();
     let clients = install(&home, &mut skipped);
-    let has_kcat = works("kcat", &["-V"]) || steps::install_debian("kcat");
+    let has_kcat = works("kcat", &["-V"]);
     if !has_kcat {
-        skipped.push("kcat: not installed, and apt-get could not".to_owned());
+        skipped.push("kcat is not installed".to_owned());
     }
     steps::build_programs(&["weir"])?;
     let data = home.join(format!("data-{}", std::process::id()));
     let _ = std::fs::remove_dir_all(&data);
     let result = rounds(&data, &clients, has_kcat);
     let _ = std::fs::remove_dir_all(&data);
-    let secured = crate::secure::run_if_possible(&mut skipped);
+    let secured = crate::secure::run_on_weir_if_possible(&mut skipped);
     for skip in &skipped {
-        println!("    SKIPPED {skip}");
+        println!("    skipped: {skip}");
     }
     result?;
     secured?;

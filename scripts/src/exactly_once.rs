@@ -10,7 +10,7 @@ pub(crate) fn run(seconds: u64, seed: u64) -> Done {
     let python = match install_python("python-confluent", &["confluent-kafka"]) {
         Ok(python) => python,
         Err(why) => {
-            println!("    SKIPPED: {why}");
+            println!("    skipped: the exactly-once job: {why}");
             return Ok(());
         }
     };

@@ -29,6 +29,8 @@ mod regressions;
 mod replicas;
 mod restart;
 mod results;
+mod rigs;
+mod seccomp;
 mod secure;
 mod shadow;
 mod small;
@@ -46,7 +48,9 @@ mod tidy;
 mod versus;
 
 use clap::{Parser, Subcommand};
+use std::ffi::OsString;
 use std::process::ExitCode;
+use std::time::Duration;
 
 #[derive(Parser)]
 #[command(name = "xtask", about = "What developers of Weir run")]
@@ -57,11 +61,13 @@ struct Xtask {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Everything CI runs: tidy, fmt, clippy, tests, counts of work, some of the mutants, real clients
-    Check {
-        /// Leave out the real clients
-        #[arg(long)]
-        without_compat: bool,
+    /// The gate that CI runs: lints, tests, simulations, real clients and work counts
+    Check(check::Options),
+    /// Run a command under a seccomp filter that denies io_uring, as Docker's default profile does
+    DenyIoUring {
+        /// The command and its arguments
+        #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+        command: Vec<OsString>,
     },
     /// The house's own rules: dependency directions, first lines, sizes, leftovers
     Tidy,
@@ -94,7 +100,7 @@ enum Verb {
     Attack,
     /// A simulated rig with one seed, or with many
     Sim {
-        /// Which: storage on a failing disk, consumer groups, transactions, or compaction
+        /// The simulation to run
         #[arg(long, default_value = "storage", value_parser = mutants::RIGS)]
         rig: String,
         /// The seed to repeat
@@ -163,9 +169,9 @@ enum Verb {
         /// Write the seeds that caught them into the list
         #[arg(long)]
         update: bool,
-        /// Instead: those that a check of this commit runs
-        #[arg(long)]
-        share: bool,
+        /// Start no mutant after this time, such as 10m; without a name, run a random sample
+        #[arg(long, value_parser = check::parse_budget)]
+        budget: Option<Duration>,
     },
     /// Whole-system measurements, as ratios in one run: the bare-ring floor; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
     /// that only answers; groups; their protocols; idle replicas; what copies cost; failover; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
@@ -173,11 +179,14 @@ enum Verb {
     Bench {
         /// Which
         #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "copies", "failover", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
-        #[arg(required_unless_present_any = ["check", "update", "compare", "prove"])]
+        #[arg(required_unless_present_any = ["check", "counts", "update", "compare", "prove"])]
         scenario: Option<String>,
         /// Instead: counts (instructions, allocations, operations, syncs) beside those committed
         #[arg(long)]
         check: bool,
+        /// Instead: only the broker's counts, from a debug build, as the gate compares them
+        #[arg(long)]
+        counts: bool,
         /// Instead: commit these counts, shown beside those of before
         #[arg(long)]
         update: bool,
@@ -220,29 +229,28 @@ enum Verb {
 
 fn main() -> ExitCode {
     let done = match Xtask::parse().verb {
-        Verb::Check { without_compat } => check::run(without_compat),
+        Verb::Check(options) => check::run(options),
+        Verb::DenyIoUring { command } => seccomp::run(&command),
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => compat::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
-        Verb::Attack => check::attack(),
+        Verb::Attack => rigs::attack(),
         Verb::Differential { seed, runs, only, rights } => {
             differential::run(seed, runs, &only, rights)
         }
-        Verb::Sim { rig, seed, runs } => check::sim(&rig, seed, runs),
-        Verb::Kill { cycles, seed } => check::rig("storage::kill_9", "WEIR_KILLS", cycles, seed),
+        Verb::Sim { rig, seed, runs } => rigs::sim(&rig, seed, runs),
+        Verb::Kill { cycles, seed } => rigs::rig("storage::kill_9", "WEIR_KILLS", cycles, seed),
         Verb::Mixed { kills } => mixed::run_apart(kills),
         Verb::Chaos { troubles, seed } => {
             suites::franz_go().and_then(|franz_go| mixed::run_chaos(troubles, seed, &franz_go))
         }
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
-        Verb::Overload { connections } => {
-            check::rig("bounded", "WEIR_CONNECTIONS", connections, 1)
-        }
+        Verb::Overload { connections } => rigs::rig("bounded", "WEIR_CONNECTIONS", connections, 1),
         Verb::PowerCut { images, seed } => {
-            check::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
+            rigs::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
-        Verb::Mutants { share: true, .. } => mutants::run_some(),
-        Verb::Mutants { only, runs, update, .. } => mutants::run(&only, runs, update),
+        Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
+        Verb::Bench { counts: true, .. } => regressions::check_counts(),
         Verb::Bench { check: true, .. } => regressions::check(),
         Verb::Bench { update: true, .. } => regressions::update(),
         Verb::Bench { prove: true, .. } => regressions::prove(),

@@ -80,7 +80,7 @@ pub(crate) fn run_chaos(troubles: u64, seed: u64, franz_go: &str) -> Done {
         steps::works("go", &["version"]).then(|| kgo::build_witness(franz_go)).transpose()?;
     match &witness {
         Some(witness) => apart.push(witness),
-        None => println!("    SKIPPED franz-go's second opinion: there is no Go"),
+        None => println!("    skipped: franz-go's second opinion: there is no Go"),
     }
     steps::run("unshare", &apart)
 }

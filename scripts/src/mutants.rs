@@ -4,9 +4,10 @@
 use crate::edits::{self, Edit, copy_checkout};
 use crate::steps::{Done, top};
 use crate::switches::SWITCH;
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The rigs, of which each is a test of `package_of` it.
 pub(crate) const RIGS: [&str; 8] =
@@ -30,24 +31,11 @@ struct Mutant {
 }
 
 /// What the names of the rigs' main tests have in common.
-const RIG_TESTS: &str = "guarantees";
+pub(crate) const RIG_TESTS: &str = "guarantees";
 const LIST: &str = "engine/sim/mutants.toml";
 
-/// Of the quick mutants a check runs one in so many, others with each commit.
-const ONE_IN: usize = 24;
-/// Seeds that a check tries at most, where the one that is noted catches a mutant no more.
-const RUNS_OF_CHECK: u64 = 3_000;
-
-impl Mutant {
-    /// Whether a check can afford it: no broker is compiled for it, and no long search is needed if its seed has moved.
-    fn is_quick(&self) -> bool {
-        let needs_broker = self.by.as_ref().is_some_and(|by| by.starts_with("weir"))
-            || self.by.as_ref().is_some_and(|by| by.starts_with("broker"))
-            || package_of(&self.rig) == "sim_cluster";
-        let is_rare = self.seed.is_some_and(|seed| seed.unsigned_abs() > RUNS_OF_CHECK / 30);
-        !needs_broker && !is_rare
-    }
-}
+/// A budget allows one mutant per this much time: the average of a rebuild and a run.
+const TIME_PER_MUTANT: Duration = Duration::from_secs(20);
 
 /// Where mutants are compiled: a copy of the checkout, and what cargo makes of it.
 struct Workshop {
@@ -57,26 +45,24 @@ struct Workshop {
     switched: String,
 }
 
-/// Some of the mutants, by the seeds that caught them before.
-pub(crate) fn run_some() -> Done {
-    println!("==> mutants, one in {ONE_IN} of the quick ones");
-    let commits =
-        Command::new("git").args(["rev-list", "--count", "HEAD"]).current_dir(top()).output();
-    let commits = commits.map_err(|error| format!("git: {error}"))?;
-    let turn = String::from_utf8_lossy(&commits.stdout).trim().parse().unwrap_or(0usize);
-    let mutants = read()?.into_iter().filter(Mutant::is_quick).enumerate();
-    let chosen = mutants.filter(|(number, _)| number % ONE_IN == turn % ONE_IN);
-    run_chosen(chosen.map(|(_, mutant)| mutant).collect(), RUNS_OF_CHECK, false)
-}
-
-/// Runs the mutants whose name holds one of the texts between the `|` of `only`, or that are of that rig, each with at most `runs` seeds. With `update` the seed
-/// that caught each is written into the list.
-pub(crate) fn run(only: &str, runs: u64, update: bool) -> Done {
+/// Runs the mutants of the simulation `only`, or those whose name contains one of the texts between
+/// the `|` of `only`, each with at most `runs` seeds. `update` writes the seed that caught each
+/// mutant into the list. With a `budget` and no `only`, a random sample of all mutants runs.
+pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>) -> Done {
     let is_meant = |mutant: &Mutant| {
         only.split('|').any(|only| mutant.rig == only || mutant.edit.name.contains(only))
     };
-    let chosen = read()?.into_iter().filter(is_meant).collect();
-    run_chosen(chosen, runs, update)
+    let mut chosen: Vec<Mutant> = read()?.into_iter().filter(is_meant).collect();
+    if chosen.is_empty() {
+        return Err(format!("no mutant in {LIST} matches {only:?}"));
+    }
+    if let Some(budget) = budget.filter(|_| only.is_empty()) {
+        let (random, all) = (RandomState::new(), chosen.len());
+        chosen.sort_by_cached_key(|mutant| random.hash_one(&mutant.edit.name));
+        chosen.truncate(budget.as_secs().div_ceil(TIME_PER_MUTANT.as_secs()) as usize);
+        println!("    a random sample of {} of {all} mutants", chosen.len());
+    }
+    run_chosen(chosen, runs, update, budget.map(|budget| Instant::now() + budget))
 }
 
 /// A run of these takes as long as several of another.
@@ -88,7 +74,7 @@ fn seeds_of(rig: &str, runs: u64) -> u64 {
     }
 }
 
-fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool) -> Done {
+fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Instant>) -> Done {
     let text =
         std::fs::read_to_string(top().join(LIST)).map_err(|error| format!("{LIST}: {error}"))?;
     // Cargo tells crates of two checkouts apart by their directories alone: in one target a mutant would be taken for ours.
@@ -106,6 +92,10 @@ fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool) -> Done {
     let (mut missed, mut listed) = (Vec::new(), text);
     for (number, mutant) in switched.iter().chain(&alone).enumerate() {
         let (name, start) = (&mutant.edit.name, Instant::now());
+        if deadline.is_some_and(|deadline| start >= deadline) {
+            println!("    skipped: {} mutants: the time budget ran out", chosen.len() - number);
+            break;
+        }
         if number < switched.len() {
             place.switched.clone_from(name);
         } else {

@@ -45,19 +45,13 @@ listener.security.protocol.map=TLS:SSL,SASL:SASL_SSL,OPEN:SASL_PLAINTEXT
 log.dirs=$HOME/data
 ";
 
-/// Runs what can be run here; else says what is missing.
-pub(crate) fn run_if_possible(skipped: &mut Vec<String>) -> Done {
+/// Runs the part that needs no Apache Kafka, or notes why it cannot.
+pub(crate) fn run_on_weir_if_possible(skipped: &mut Vec<String>) -> Done {
     if !works("openssl", &["version"]) {
         skipped.push("TLS, SASL and ACLs: there is no openssl".to_owned());
         return Ok(());
     }
-    match kafka::libs() {
-        Ok(_) => run(),
-        Err(why) => {
-            skipped.push(format!("Apache Kafka with TLS and SASL: {why}"));
-            on_weir(&prepared()?)
-        }
-    }
+    on_weir(&prepared()?)
 }
 
 /// Everything that a client of a secured cluster may be, and some that may not.

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Instant;
 
 pub(crate) type Done = Result<(), String>;
@@ -31,18 +31,25 @@ pub(crate) fn run(program: &str, args: &[&str]) -> Done {
     Ok(())
 }
 
-/// The tests of this check have built every program.
-static PROGRAMS_ARE_BUILT: AtomicBool = AtomicBool::new(false);
+/// Set in the environment of a check's jobs: the test build has produced every program.
+pub(crate) const PROGRAMS_ARE_BUILT: &str = "WEIR_PROGRAMS_ARE_BUILT";
 
-/// Says that the tests have built every program just now.
-pub(crate) fn keep_programs() {
-    PROGRAMS_ARE_BUILT.store(true, Relaxed);
+/// Runs a command at the top of the checkout and returns its standard output, trimmed.
+pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(program);
+    let output = command.args(args).current_dir(top()).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("{program}: {error}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} {} failed: {}", args.join(" "), said.trim()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// Builds the programs of these packages in target/debug. Not in a check, where they are there: for a few packages alone
 /// cargo chooses other features of dependencies than for all, and would build the broker once more for each choice.
 pub(crate) fn build_programs(packages: &[&str]) -> Done {
-    if PROGRAMS_ARE_BUILT.load(Relaxed) {
+    if std::env::var_os(PROGRAMS_ARE_BUILT).is_some() {
         return Ok(());
     }
     let packages = packages.iter().flat_map(|package| ["-p", package]);
@@ -64,7 +71,7 @@ pub(crate) fn make_executable(script: &Path) -> Done {
 
 /// Installs one of Debian's packages, where that can be done.
 pub(crate) fn install_debian(package: &str) -> bool {
-    let install = format!("apt-get install -y {package}");
+    let install = format!("DEBIAN_FRONTEND=noninteractive apt-get install -y {package}");
     works("sh", &["-c", &format!("{install} || {{ apt-get update && {install}; }}")])
 }
 
@@ -82,13 +89,18 @@ pub(crate) fn works(program: &str, args: &[&str]) -> bool {
 
 /// The Rust files below a directory, in order.
 pub(crate) fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    files_ending(dir, "rs")
+}
+
+/// The files with this extension below a directory, sorted, without build output and hidden files.
+pub(crate) fn files_ending(dir: &Path, wanted: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         let name = entry.file_name();
         if path.is_dir() && name != "target" && !name.to_string_lossy().starts_with('.') {
-            found.extend(rust_files(&path));
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.extend(files_ending(&path, wanted));
+        } else if path.extension().is_some_and(|extension| extension == wanted) {
             found.push(path);
         }
     }

@@ -80,7 +80,6 @@ const LINES_MAX: usize = 1000;
 const LONGER: &[(&str, usize)] = &[];
 
 pub(crate) fn run() -> Done {
-    println!("==> tidy");
     let mut complaints = Vec::new();
     for (room, allowed) in MAY_USE {
         let manifest = fs::read_to_string(top().join(room).join("Cargo.toml")).unwrap_or_default();

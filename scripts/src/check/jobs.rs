@@ -1,0 +1,234 @@
+//! Runs commands in parallel, each with a time limit and its output in a log file.
+
+use crate::seccomp;
+use crate::steps::{self, top};
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+/// A job that runs for this long is considered hung. No job is expected to come close to it.
+const HUNG_AFTER: Duration = Duration::from_secs(20 * 60);
+/// Jobs that take longer are printed with their time.
+const SLOW: Duration = Duration::from_secs(20);
+/// A test or a step prints this, followed by the reason, for each part that it cannot run.
+const SKIP_MARKER: &str = "skipped: ";
+
+/// One command of a check.
+pub(crate) struct Job {
+    pub(crate) name: String,
+    program: PathBuf,
+    args: Vec<String>,
+    env: Vec<(&'static str, String)>,
+    dir: PathBuf,
+    denies_io_uring: bool,
+    deadline: Option<Instant>,
+}
+
+/// How a job ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    Passed,
+    Failed(String),
+    /// The job was stopped because its time budget ran out. That is not a failure.
+    OutOfBudget,
+}
+
+/// A job that has ended.
+pub(crate) struct Finished {
+    pub(crate) name: String,
+    pub(crate) status: Status,
+    pub(crate) elapsed: Duration,
+    pub(crate) output: String,
+    pub(crate) log: PathBuf,
+}
+
+impl Finished {
+    /// The reasons that the job gave for skipping parts of its work.
+    pub(crate) fn skips(&self) -> Vec<&str> {
+        self.output.lines().filter_map(skip_reason).collect()
+    }
+}
+
+/// The test harness may print `test NAME ... ` in front of a test's first line.
+fn skip_reason(line: &str) -> Option<&str> {
+    let own = line.split_once(" ... ").filter(|_| line.starts_with("test "));
+    own.map_or(line, |(_, own)| own).trim_start().strip_prefix(SKIP_MARKER)
+}
+
+impl Job {
+    pub(crate) fn new(name: impl Into<String>, program: impl AsRef<OsStr>, args: &[&str]) -> Self {
+        Self {
+            name: name.into(),
+            program: program.as_ref().into(),
+            args: args.iter().map(|arg| (*arg).to_owned()).collect(),
+            env: Vec::new(),
+            dir: top(),
+            denies_io_uring: false,
+            deadline: None,
+        }
+    }
+
+    /// A subcommand of this program.
+    pub(crate) fn xtask(args: &[&str]) -> Self {
+        // A build may replace this program's file while it runs; the link in /proc stays valid.
+        Self::new(args.join(" "), format!("/proc/{}/exe", std::process::id()), args)
+    }
+
+    pub(crate) fn env(mut self, name: &'static str, value: impl ToString) -> Self {
+        self.env.push((name, value.to_string()));
+        self
+    }
+
+    pub(crate) fn in_dir(self, dir: &Path) -> Self {
+        Self { dir: dir.to_owned(), ..self }
+    }
+
+    /// Adds a label that tells variants of one command apart.
+    pub(crate) fn labelled(self, label: &str) -> Self {
+        Self { name: format!("{} [{label}]", self.name), ..self }
+    }
+
+    /// Runs the job under a seccomp filter that denies io_uring.
+    pub(crate) fn without_io_uring(self) -> Self {
+        Self { denies_io_uring: true, ..self }.labelled("epoll")
+    }
+
+    /// Stops the job at `deadline` without failing it. It does not start after the deadline.
+    pub(crate) fn until(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
+    }
+
+    /// Runs the job to its end.
+    pub(crate) fn run(&self) -> Finished {
+        let safe = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
+        let file: String = self.name.chars().map(safe).take(240).collect();
+        let log = logs().join(file + ".log");
+        let started = Instant::now();
+        let status = match self.deadline {
+            Some(deadline) if deadline <= started => Status::OutOfBudget,
+            _ => self.spawn(&log).map_or_else(Status::Failed, |child| self.wait(child)),
+        };
+        let elapsed = started.elapsed();
+        if elapsed >= SLOW || matches!(status, Status::Failed(_)) {
+            let word = match status {
+                Status::Passed => "passed",
+                Status::Failed(_) => "FAILED",
+                Status::OutOfBudget => "stopped",
+            };
+            println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
+        }
+        let output = String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()).into_owned();
+        Finished { name: self.name.clone(), status, elapsed, output, log }
+    }
+
+    /// The output goes to a file: a broker that outlives its test would keep a pipe open.
+    fn spawn(&self, log: &Path) -> Result<Child, String> {
+        let cannot_log = |error: std::io::Error| format!("{}: {error}", log.display());
+        std::fs::create_dir_all(logs()).map_err(cannot_log)?;
+        let out = std::fs::File::create(log).map_err(cannot_log)?;
+        let mut command = Command::new(&self.program);
+        command.args(&self.args).envs(self.env.iter().cloned()).current_dir(&self.dir);
+        command.stdin(Stdio::null()).stdout(out.try_clone().map_err(cannot_log)?).stderr(out);
+        match self.denies_io_uring {
+            true => seccomp::spawn_without_io_uring(&mut command),
+            false => command.spawn().map_err(|e| format!("{}: {e}", self.program.display())),
+        }
+    }
+
+    fn wait(&self, mut child: Child) -> Status {
+        let started = Instant::now();
+        while Instant::now() < self.deadline.unwrap_or(started + HUNG_AFTER) {
+            match child.try_wait() {
+                Ok(Some(status)) if status.success() => return Status::Passed,
+                Ok(Some(status)) => return Status::Failed(status.to_string()),
+                Ok(None) => {}
+                Err(error) => return Status::Failed(error.to_string()),
+            }
+            // Most unit tests end within milliseconds.
+            let pause = started.elapsed() / 8;
+            std::thread::sleep(pause.clamp(Duration::from_micros(500), Duration::from_millis(50)));
+        }
+        kill_tree(child.id());
+        let _ = child.wait();
+        match self.deadline {
+            Some(_) => Status::OutOfBudget,
+            None => Status::Failed(format!("still running after {HUNG_AFTER:?}")),
+        }
+    }
+}
+
+/// The directory of the log files.
+pub(crate) fn logs() -> PathBuf {
+    top().join("target/check/logs")
+}
+
+/// Runs `jobs` in order, `width` at a time.
+pub(crate) fn run_all(jobs: &[Job], width: usize) -> Vec<Finished> {
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let taken = std::iter::from_fn(|| jobs.get(next.fetch_add(1, Ordering::Relaxed)));
+        taken.map(Job::run).collect::<Vec<_>>()
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..width.max(1)).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("jobs do not panic")).collect()
+    })
+}
+
+/// Kills a process and its descendants. Jobs stay in the terminal's process group, so that Ctrl-C
+/// reaches them; therefore the descendants are looked up in /proc.
+fn kill_tree(root: u32) {
+    let parent_of = |pid: u32| -> Option<(u32, u32)> {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        Some((pid, stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()?))
+    };
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let parents: Vec<(u32, u32)> = pids.filter_map(parent_of).collect();
+    let (mut tree, mut visited) = (vec![root], 0);
+    while let Some(&pid) = tree.get(visited) {
+        tree.extend(parents.iter().filter(|(_, parent)| *parent == pid).map(|(child, _)| *child));
+        visited += 1;
+    }
+    let pids: Vec<String> = tree.iter().map(u32::to_string).collect();
+    steps::works("sh", &["-c", &format!("kill -KILL {}", pids.join(" "))]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shell(name: &str, script: &str) -> Job {
+        Job::new(format!("self-test {name}"), "sh", &["-c", script])
+    }
+
+    #[test]
+    fn every_job_runs_once_and_keeps_its_status_and_output() {
+        let jobs = [
+            shell("passes", "echo '    skipped: no root'; echo 'nothing skipped: fine'"),
+            shell("fails", "echo broken >&2; exit 3"),
+            Job::new("self-test missing", "/nonexistent/program", &[]),
+        ];
+        let mut finished = run_all(&jobs, 2);
+        finished.sort_by_key(|job| job.name.clone());
+        let [fails, missing, passes] = &finished[..] else { panic!("three results") };
+        assert_eq!((&passes.status, passes.skips()), (&Status::Passed, vec!["no root"]));
+        assert!(matches!(fails.status, Status::Failed(_)) && fails.output == "broken\n");
+        assert!(matches!(missing.status, Status::Failed(_)));
+    }
+
+    #[test]
+    fn a_job_that_exceeds_its_budget_is_stopped_with_its_children() {
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let finished = shell("budget", "sleep 600 & echo $!; wait").until(deadline).run();
+        assert_eq!(finished.status, Status::OutOfBudget);
+        let is_gone = || {
+            let stat = std::fs::read_to_string(format!("/proc/{}/stat", finished.output.trim()));
+            std::thread::sleep(Duration::from_millis(10));
+            stat.map_or(true, |stat| stat.contains(") Z "))
+        };
+        assert!((0..3000).any(|_| is_gone()));
+    }
+}

@@ -1,0 +1,210 @@
+//! The long check: expensive proofs, selected by part and bounded by a time budget.
+
+use crate::check::gate::{self, DERIVED_SEEDS_FROM, cores, prebuilt, run_step};
+use crate::check::jobs::{Job, run_all};
+use crate::check::prerequisites;
+use crate::check::report::Report;
+use crate::check::test_plan::{self, Group, Test};
+use crate::steps::{Done, works};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+/// The commit of the newest release, which criterion compares against.
+const LAST_RELEASE: &str = "919a7f9";
+
+/// A part of the long check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// Every test that does I/O, on io_uring and on epoll, and the real clients on epoll
+    Backends,
+    /// `cargo install` and the release archive, each running the main job outside the checkout
+    Install,
+    /// Instruction counts against the baseline, and criterion against the last release
+    Criterion,
+    /// Apache Kafka as a peer, its Java clients and its tools
+    Java,
+    /// Test suites that the authors of Kafka clients wrote
+    Suites,
+    /// A random sample of all mutants, or those that --mutants names
+    Mutants,
+    /// Fresh simulator seeds
+    Seeds,
+}
+
+/// One unit of work of a part.
+#[derive(Clone, Copy)]
+enum Step {
+    /// A subcommand of xtask, and the programs that it needs.
+    Xtask(&'static [&'static str], &'static [&'static str]),
+    Backends,
+    Mutants,
+    Seeds,
+}
+
+const JAVA: &[&str] = &["java", "mvn"];
+
+impl Part {
+    fn steps(self) -> Vec<Step> {
+        use Step::Xtask;
+        match self {
+            Self::Backends => vec![Step::Backends],
+            Self::Install => vec![Xtask(&["install-test"], &["git"])],
+            Self::Criterion => vec![
+                Xtask(&["bench", "--check"], &["valgrind"]),
+                Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),
+            ],
+            Self::Java => vec![
+                Xtask(&["compat", "java-groups"], JAVA),
+                Xtask(&["compat", "mixed"], JAVA),
+                Xtask(&["compat", "secure"], JAVA),
+                Xtask(&["differential"], JAVA),
+                Xtask(&["compat", "controllers"], JAVA),
+                Xtask(&["compat", "quorum"], JAVA),
+                Xtask(&["compat", "shadow"], JAVA),
+                Xtask(&["compat", "java-tools"], JAVA),
+            ],
+            Self::Suites => vec![
+                Xtask(&["compat", "librdkafka"], &["make"]),
+                Xtask(&["compat", "librdkafka-consumer"], &["make"]),
+                Xtask(&["compat", "kafka-python"], &["python3"]),
+                Xtask(&["compat", "rdkafka"], &["make"]),
+                Xtask(&["compat", "rskafka"], &[]),
+                Xtask(&["compat", "kgo"], &["go"]),
+                Xtask(&["compat", "streams-smoke"], JAVA),
+                Xtask(&["compat", "log-compaction-tester"], JAVA),
+                Xtask(&["compat", "connect"], JAVA),
+            ],
+            Self::Mutants => vec![Step::Mutants],
+            Self::Seeds => vec![Step::Seeds],
+        }
+    }
+}
+
+/// Reads a budget such as `90s`, `30m` or `2h`.
+pub(crate) fn parse_budget(text: &str) -> Result<Duration, String> {
+    let seconds = [("s", 1), ("m", 60), ("h", 3600)].into_iter().find_map(|(unit, seconds)| {
+        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
+        (count > 0).then(|| u64::from(count) * seconds)
+    });
+    seconds.map(Duration::from_secs).ok_or_else(|| "expected a time such as 90s, 30m or 2h".into())
+}
+
+/// The steps of all parts, one of each part in turn, so that a short budget still reaches every
+/// part. Each part starts at a step that depends on `seed`, so repeated runs reach every step.
+fn schedule(parts: &[Part], seed: u64) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for part in parts {
+        let mut own = part.steps();
+        let first = seed as usize % own.len();
+        own.rotate_left(first);
+        steps.extend(own.into_iter().enumerate());
+    }
+    steps.sort_by_key(|(round, _)| *round);
+    steps.into_iter().map(|(_, step)| step).collect()
+}
+
+/// Runs `parts`. The budget starts after the build.
+pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Done {
+    let mut report = Report::new();
+    report.step("prerequisites", |_| prerequisites::install_in_ci());
+    let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
+    let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let deadline = Instant::now() + budget;
+    for step in schedule(parts, seed) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        // Mutants and seeds would use any amount of time, so they get an equal share of it.
+        let share = left.min(budget / parts.len() as u32);
+        match step {
+            Step::Xtask(args, needs) => match needs.iter().find(|program| !is_installed(program)) {
+                Some(program) => report.skip(format!("{}: {program} is missing", args.join(" "))),
+                None => run_within(&mut report, prebuilt(args), left),
+            },
+            Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
+            Step::Mutants => {
+                let seconds = format!("{}s", share.as_secs().max(1));
+                let args = ["mutants", mutants.unwrap_or_default(), "--budget", &seconds];
+                let mut job = Job::xtask(&args);
+                job.name = "mutants".to_owned();
+                // It stops by itself, and reports the mutants that were missed until then.
+                run_within(&mut report, job, left);
+            }
+            Step::Seeds => run_seeds(&mut report, &tests, seed, share),
+        }
+    }
+    report.finish()
+}
+
+fn is_installed(program: &str) -> bool {
+    works("sh", &["-c", &format!("command -v {program}")])
+}
+
+fn run_within(report: &mut Report, job: Job, left: Duration) {
+    if left.is_zero() {
+        return report.skip(format!("{}: the time budget ran out", job.name));
+    }
+    let name = job.name.clone();
+    run_step(report, &name, &[job.until(Instant::now() + left)], 1);
+}
+
+fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) {
+    for (name, group, width) in [
+        ("unit tests", Group::Unit, cores()),
+        ("process-level tests", Group::Process, 2 * cores()),
+        ("timing-sensitive tests", Group::TimingSensitive, cores() + 1),
+    ] {
+        let chosen = || tests.iter().filter(|test| test.group() == group && test.does_io());
+        let jobs = gate::epoll_jobs(report, chosen()).into_iter().chain(chosen().map(Test::job));
+        let jobs: Vec<Job> = jobs.map(|job| job.until(deadline)).collect();
+        run_step(report, &format!("{name} on both back ends"), &jobs, width);
+    }
+    let left = deadline.saturating_duration_since(Instant::now());
+    run_within(report, prebuilt(&["compat"]).without_io_uring(), left);
+}
+
+fn run_seeds(report: &mut Report, tests: &[Test], seed: u64, share: Duration) {
+    if share.is_zero() {
+        return report.skip("fresh seeds: the time budget ran out".to_owned());
+    }
+    report.step("fresh seeds", |report| {
+        let (until, mut seeds) = (Instant::now() + share, 0);
+        while Instant::now() < until {
+            let from = DERIVED_SEEDS_FROM + seed + seeds;
+            report.record(run_all(&test_plan::seed_jobs(tests, from)?, cores()));
+            seeds += test_plan::seeds_per_batch();
+        }
+        println!("    ran {seeds} seeds");
+        Ok(())
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_budget_has_a_unit() {
+        assert_eq!(parse_budget("30m"), Ok(Duration::from_secs(1800)));
+        assert_eq!(parse_budget("2h"), Ok(Duration::from_secs(7200)));
+        assert!(
+            ["30", "0s", "-1m", "m", "1.5h", ""].iter().all(|text| parse_budget(text).is_err())
+        );
+    }
+
+    #[test]
+    fn every_part_gets_a_turn_before_any_gets_a_second() {
+        for seed in 0..10 {
+            let steps = schedule(&[Part::Java, Part::Suites, Part::Seeds], seed);
+            assert!(matches!(steps[2], Step::Seeds));
+            assert_eq!(steps.len(), Part::Java.steps().len() + Part::Suites.steps().len() + 1);
+        }
+    }
+
+    #[test]
+    fn every_suite_belongs_to_a_part() {
+        let steps = schedule(<Part as clap::ValueEnum>::value_variants(), 0);
+        for suite in crate::suites::SUITES {
+            let runs_it =
+                |step: &Step| matches!(step, Step::Xtask(["compat", name], _) if *name == suite);
+            assert!(steps.iter().any(runs_it), "{suite}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The summary of a check: the time of each step, the failures, and everything that was skipped.
+
+use crate::check::jobs::{Finished, Status};
+use crate::steps::Done;
+use std::time::{Duration, Instant};
+
+/// Lines of a failed job's output that the summary repeats.
+const TAIL_LINES: usize = 60;
+
+/// Collects results while a check runs.
+pub(crate) struct Report {
+    started: Instant,
+    steps: Vec<(String, Duration, bool)>,
+    passed: usize,
+    failures: Vec<String>,
+    skipped: Vec<String>,
+}
+
+impl Report {
+    pub(crate) fn new() -> Self {
+        let started = Instant::now();
+        Self { started, steps: Vec::new(), passed: 0, failures: Vec::new(), skipped: Vec::new() }
+    }
+
+    /// Runs and times a step. Returns its value, or `None` after recording its error.
+    pub(crate) fn step<T>(
+        &mut self,
+        name: &str,
+        body: impl FnOnce(&mut Self) -> Result<T, String>,
+    ) -> Option<T> {
+        println!("==> {name}");
+        let (started, failures) = (Instant::now(), self.failures.len());
+        let result = body(self).map_err(|error| self.failures.push(format!("{name}: {error}")));
+        self.steps.push((name.to_owned(), started.elapsed(), self.failures.len() == failures));
+        println!("    {name}: {:.1} s", started.elapsed().as_secs_f64());
+        result.ok()
+    }
+
+    /// Records a step that ran in the background as a single job.
+    pub(crate) fn background_step(&mut self, job: Finished) {
+        let is_fine = !matches!(job.status, Status::Failed(_));
+        self.steps.push((format!("{} (in the background)", job.name), job.elapsed, is_fine));
+        self.record(vec![job]);
+    }
+
+    /// Records the results of jobs. A job that skipped any part does not count as passed.
+    pub(crate) fn record(&mut self, jobs: Vec<Finished>) {
+        for job in jobs {
+            let skips = job.skips();
+            match &job.status {
+                Status::Passed => self.passed += usize::from(skips.is_empty()),
+                Status::OutOfBudget => {
+                    self.skip(format!("{}: the time budget ran out", job.name));
+                }
+                Status::Failed(why) => {
+                    let lines: Vec<&str> = job.output.lines().collect();
+                    let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
+                    let log = job.log.display();
+                    self.failures.push(format!("{}: {why}; full output: {log}\n{tail}", job.name));
+                }
+            }
+            skips.iter().for_each(|reason| self.skip(format!("{}: {reason}", job.name)));
+        }
+    }
+
+    /// Records something that this run did not check, with the reason.
+    pub(crate) fn skip(&mut self, what: String) {
+        self.skipped.push(what);
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failures.is_empty()
+    }
+
+    /// Prints the summary.
+    pub(crate) fn finish(self) -> Done {
+        print!("{}", self.summary());
+        match self.failures.len() {
+            0 => Ok(()),
+            count => Err(format!("the check failed; {count} failures are listed above")),
+        }
+    }
+
+    fn summary(&self) -> String {
+        let mut text = String::new();
+        for failure in &self.failures {
+            text += &format!("\nFAILED {failure}\n");
+        }
+        text += "\nTime of each step:\n";
+        for (name, elapsed, is_fine) in &self.steps {
+            let mark = if *is_fine { "" } else { " (FAILED)" };
+            text += &format!("{:>8.1} s  {name}{mark}\n", elapsed.as_secs_f64());
+        }
+        text += &format!("{:>8.1} s  total\n\n", self.started.elapsed().as_secs_f64());
+        text += if self.skipped.is_empty() { "Nothing was skipped.\n" } else { "Skipped:\n" };
+        for skipped in &self.skipped {
+            text += &format!("    {skipped}\n");
+        }
+        let (passed, failed, skipped) = (self.passed, self.failures.len(), self.skipped.len());
+        text + &format!("\n{passed} passed, {failed} failed, {skipped} skipped\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(name: &str, status: Status, output: &str) -> Finished {
+        let (name, output) = (name.to_owned(), output.to_owned());
+        Finished { name, status, output, elapsed: Duration::ZERO, log: "log".into() }
+    }
+
+    #[test]
+    fn a_skipped_test_is_listed_and_does_not_count_as_passed() {
+        let mut report = Report::new();
+        report.record(vec![
+            job("plain", Status::Passed, "ok"),
+            job("xfs", Status::Passed, "test xfs ... skipped: mkfs.xfs is missing\nok"),
+            job("slow", Status::OutOfBudget, ""),
+        ]);
+        let summary = report.summary();
+        assert!(summary.contains("xfs: mkfs.xfs is missing"), "{summary}");
+        assert!(summary.ends_with("\n1 passed, 0 failed, 2 skipped\n"), "{summary}");
+        assert!(report.finish().is_ok());
+    }
+
+    #[test]
+    fn a_failed_job_fails_its_step_and_the_check() {
+        let mut report = Report::new();
+        report.step("tests", |report| {
+            report.record(vec![job("bad", Status::Failed("exit 101".to_owned()), "left != right")]);
+            Ok(())
+        });
+        let summary = report.summary();
+        assert!(summary.contains("left != right") && summary.contains("tests (FAILED)"));
+        assert!(report.finish().is_err());
+    }
+}

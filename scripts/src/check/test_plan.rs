@@ -1,0 +1,200 @@
+//! Builds the workspace once, lists its tests, and turns them into jobs of one process per test.
+
+use crate::check::jobs::Job;
+use crate::mutants;
+use crate::steps::top;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Modules of the `process` binary that the gate also runs on the epoll back end.
+const ON_EPOLL: [&str; 9] = [
+    "answers",
+    "cluster",
+    "fetch",
+    "groups",
+    "power_cut",
+    "records",
+    "share_groups",
+    "storage",
+    "transactions",
+];
+/// Modules that also run against a single-node KRaft cluster, which must respond as a standalone
+/// broker does.
+const AS_CLUSTER_OF_ONE: [&str; 6] =
+    ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
+/// Modules that the quick check runs.
+const QUICK: [&str; 7] =
+    ["admin", "answers", "bad_input", "command_line", "fetch", "records", "transactions"];
+/// Modules that compare latencies or memory, and therefore run without other work beside them.
+const TIMING_SENSITIVE: [&str; 3] = ["attacks", "overload", "slices"];
+/// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
+/// from which on it also asserts how often every kind of fault occurred.
+const SEEDS: [(&str, u64); 8] = [
+    ("quorum", 6),
+    ("replicated", 8),
+    ("cluster", 8),
+    ("compaction", 2),
+    ("storage", 40),
+    ("node", 40),
+    ("groups", 60),
+    ("consumers", 60),
+];
+
+/// What a test mostly does, which decides how many tests run beside it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Group {
+    /// Unit tests and the criterion benches in test mode.
+    Unit,
+    /// Tests of the deterministic simulator: they use a whole core.
+    Simulation,
+    /// Tests that start real processes and mostly wait for them.
+    Process,
+    /// Tests that start real processes and compare timings.
+    TimingSensitive,
+}
+
+/// One test of one test binary.
+pub(crate) struct Test {
+    package: String,
+    target: String,
+    /// Empty for a criterion binary, which runs as a whole.
+    name: String,
+    executable: PathBuf,
+    dir: PathBuf,
+}
+
+impl Test {
+    pub(crate) fn group(&self) -> Group {
+        match (self.package.as_str(), self.target.as_str()) {
+            ("sim" | "sim_cluster", _) => Group::Simulation,
+            ("loadgen", "loads" | "program") => Group::TimingSensitive,
+            _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
+            ("weir", "process" | "allocations") => Group::Process,
+            _ => Group::Unit,
+        }
+    }
+
+    fn is_in(&self, modules: &[&str]) -> bool {
+        let module = self.name.split("::").next().unwrap_or_default();
+        self.target == "process" && modules.contains(&module)
+    }
+
+    pub(crate) fn is_quick(&self) -> bool {
+        self.group() == Group::Unit || self.is_in(&QUICK)
+    }
+
+    pub(crate) fn runs_on_epoll_in_gate(&self) -> bool {
+        self.is_in(&ON_EPOLL)
+    }
+
+    /// Whether the test can use real sockets or files, so that the back end matters.
+    pub(crate) fn does_io(&self) -> bool {
+        let packages = ["benches", "client", "loadgen", "runtime", "storage", "weir"];
+        packages.contains(&self.package.as_str())
+    }
+
+    pub(crate) fn job(&self) -> Job {
+        let name = format!("{}/{} {}", self.package, self.target, self.name);
+        let only = ["--exact", &self.name, "--nocapture"];
+        Job::new(name, &self.executable, if self.name.is_empty() { &[] } else { &only })
+            .in_dir(&self.dir)
+    }
+
+    pub(crate) fn job_as_cluster_of_one(&self) -> Option<Job> {
+        let job = || self.job().env("WEIR_CLUSTER_OF_ONE", 1).labelled("cluster of one");
+        self.is_in(&AS_CLUSTER_OF_ONE).then(job)
+    }
+}
+
+/// One batch of seeds for every simulation, starting at the seed `from`.
+pub(crate) fn seed_jobs(tests: &[Test], from: u64) -> Result<Vec<Job>, String> {
+    let job = |(rig, runs): (&str, u64)| {
+        let is_main = |test: &&Test| {
+            (test.package.as_str(), test.target.as_str()) == (mutants::package_of(rig), rig)
+                && test.name.contains(mutants::RIG_TESTS)
+        };
+        let test =
+            tests.iter().find(is_main).ok_or(format!("no test runs the {rig} simulation"))?;
+        let job = test.job().env("WEIR_FROM", from).env("WEIR_RUNS", runs);
+        Ok(job.labelled(&format!("seeds {from}..{}", from + runs)))
+    };
+    SEEDS.into_iter().map(job).collect()
+}
+
+/// The number of seeds in one batch of `seed_jobs`.
+pub(crate) fn seeds_per_batch() -> u64 {
+    SEEDS.iter().map(|(_, runs)| runs).sum()
+}
+
+/// Builds every test binary and every program with one cargo command, and lists the tests. The
+/// comparator runtimes are left to clippy; the workspace has no doctests.
+pub(crate) fn build() -> Result<Vec<Test>, String> {
+    let output = Command::new("cargo")
+        .args(["test", "--no-run", "--quiet", "--workspace", "--exclude", "comparators"])
+        .args(["--lib", "--bins", "--tests", "--message-format", "json-render-diagnostics"])
+        .current_dir(top())
+        .stdin(Stdio::null())
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| format!("cargo: {error}"))?;
+    if !output.status.success() {
+        return Err("the tests do not compile".to_owned());
+    }
+    let mut tests = Vec::new();
+    for line in String::from_utf8_lossy(&output.stdout).lines() {
+        let message: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+        let (Some(executable), Some(manifest), Some(target), Some(true)) = (
+            message["executable"].as_str(),
+            message["manifest_path"].as_str(),
+            message["target"]["name"].as_str(),
+            message["profile"]["test"].as_bool(),
+        ) else {
+            continue;
+        };
+        let dir = Path::new(manifest).parent().ok_or("a manifest is in a directory")?;
+        // The benches of one binary share their set-up and their assertions, so they are one job.
+        let is_bench = message["target"]["kind"][0] == "bench";
+        let names = if is_bench { vec![String::new()] } else { names_in(executable, dir)? };
+        tests.extend(names.into_iter().map(|name| Test {
+            package: dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            target: target.to_owned(),
+            name,
+            executable: executable.into(),
+            dir: dir.to_owned(),
+        }));
+    }
+    tests.sort_by_key(|test| (test.package.clone(), test.target.clone()));
+    let modules = [&ON_EPOLL[..], &AS_CLUSTER_OF_ONE, &QUICK, &TIMING_SENSITIVE].concat();
+    match modules.iter().find(|module| !tests.iter().any(|test| test.is_in(&[module]))) {
+        Some(module) => Err(format!("the test plan names {module}, which has no tests")),
+        None => Ok(tests),
+    }
+}
+
+/// The names of the tests in a binary that are not ignored.
+fn names_in(executable: &str, dir: &Path) -> Result<Vec<String>, String> {
+    let ignored = list(executable, dir, &["--ignored"])?;
+    Ok(list(executable, dir, &[])?.into_iter().filter(|name| !ignored.contains(name)).collect())
+}
+
+fn list(executable: &str, dir: &Path, flags: &[&str]) -> Result<Vec<String>, String> {
+    let mut command = Command::new(executable);
+    command.args(["--list", "--format", "terse"]).args(flags).current_dir(dir);
+    let output = command.output().map_err(|error| format!("{executable}: {error}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{executable} cannot list its tests: {}\n{said}", output.status));
+    }
+    let name = |line: &str| line.strip_suffix(": test").map(str::to_owned);
+    Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_simulation_gets_additional_seeds() {
+        assert!(mutants::RIGS.iter().all(|rig| SEEDS.iter().any(|(name, _)| name == rig)));
+    }
+}
