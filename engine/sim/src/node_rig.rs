@@ -1,6 +1,6 @@
 //! A node's data through many lives: starts, changes of topics, stops at any step, with several directories and shards.
 //!
-//! What decides is the real thing: `data_dirs::find`, `LogManager`, `begin_journals`, `CatalogStore`. Directories are
+//! What decides is the real thing: `data_dirs::find_within`, `LogManager`, `begin_journals`, `CatalogStore`. Directories are
 //! missing in some lives, the number of shards changes, the disk fills up, one operation on one path fails, the machine
 //! stops between any two steps. The oracle knows what was promised: records, where logs begin, which topics there are.
 //! Nothing promised is ever gone or made anew; what cannot be served is refused and comes back.
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dir::DataDir;
-use storage::directory::data_dirs::find;
+use storage::directory::data_dirs::find_within;
 use storage::directory::log_manager::{
     LogManagerConfig, SharedDir, begin_journals, remove_stale_journals,
 };
@@ -47,6 +47,8 @@ struct Machine {
     outcome: RefCell<Outcome>,
     incarnation: Cell<u32>,
     journal_bytes: u64,
+    /// The size of the journals and the memory for reading them change from start to start.
+    is_resized: bool,
     segment_bytes: u32,
     names: Cell<u64>,
     /// A start with all directories came to its end.
@@ -119,6 +121,7 @@ pub fn run(seed: u64) -> Outcome {
         } else {
             [3, 6][random.below(2) as usize] * 64 * 1024
         },
+        is_resized: seed >= 100 && seed.is_multiple_of(2),
         segment_bytes: 60_000 + random.below(300_000) as u32,
         names: Cell::new(0),
         all_known: Cell::new(false),
@@ -131,6 +134,14 @@ pub fn run(seed: u64) -> Outcome {
 }
 
 impl Machine {
+    /// The size of the journals in the start with this seed, and the memory for reading them.
+    fn journal_sizes(&self, seed: u64) -> (u64, usize) {
+        if !self.is_resized {
+            return (self.journal_bytes, usize::MAX);
+        }
+        (self.journal_bytes * (1 + seed % 2), if seed % 4 < 2 { 0 } else { usize::MAX })
+    }
+
     fn life(self: &Rc<Self>, random: &mut Random, dirs: Vec<PathBuf>, steps: u64) -> Life {
         Life {
             machine: Rc::clone(self),
@@ -320,7 +331,8 @@ impl Life {
     /// Starts as a broker does.
     async fn start(&self) -> Result<Rc<Node>, StorageError> {
         let machine = &self.machine;
-        let mut found = find(&self.dirs(), BrokerId(1)).await?;
+        let (journal_bytes, read_bytes_max) = machine.journal_sizes(self.seed);
+        let mut found = find_within(&self.dirs(), BrokerId(1), read_bytes_max).await?;
         let (is_complete, store) = (found.is_complete(), found.catalog_store());
         found.warnings.iter().for_each(|text| println!("    {text}"));
         let catalog = std::mem::take(&mut found.catalog);
@@ -344,7 +356,7 @@ impl Life {
         for shard in 0..self.shards {
             let config = LogManagerConfig {
                 shard,
-                journal_bytes: machine.journal_bytes,
+                journal_bytes,
                 direct_io: true,
                 open_files: 64,
                 start: epoch.0 as u32,

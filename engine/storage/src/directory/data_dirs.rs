@@ -12,7 +12,7 @@ use crate::directory::log_dir::remove_partition;
 use crate::directory::moves;
 use crate::directory::reserve::{Reserve, with_reserve};
 use crate::directory::topic_changes::CatalogStore;
-use crate::journal::replay::{Replay, replay_known};
+use crate::journal::replay::{Replay, replay_within};
 use crate::log::left_tails::LeftTails;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{BrokerId, TopicId, TopicPartition};
@@ -103,6 +103,19 @@ impl Found {
 /// # Errors
 /// None of them can be used, or one belongs elsewhere; the text says what to do.
 pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, StorageError> {
+    find_within(paths, node_id, usize::MAX).await
+}
+
+/// As `find`, holding at most `journal_bytes_max` of journal files in memory beside the one being read.
+///
+/// # Errors
+/// As `find`.
+pub async fn find_within(
+    paths: &[PathBuf],
+    node_id: BrokerId,
+    journal_bytes_max: usize,
+) -> Result<Found, StorageError> {
+    let bytes_max = (journal_bytes_max / paths.len().max(1)) as u64;
     let (opened, mut failed) = DataDir::open_all(paths, node_id).await?;
     let mut dirs: Vec<FoundDir> = Vec::new();
     let mut listed: Vec<Vec<TopicPartition>> = Vec::new();
@@ -110,7 +123,7 @@ pub async fn find(paths: &[PathBuf], node_id: BrokerId) -> Result<Found, Storage
         let read = async || {
             let partitions = dir.partitions()?;
             Ok::<_, StorageError>((
-                replay_known(dir.path(), &dir.superblock().journals).await?,
+                replay_within(dir.path(), &dir.superblock().journals, bytes_max).await?,
                 partitions,
             ))
         };

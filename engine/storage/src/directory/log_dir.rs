@@ -30,7 +30,7 @@ pub(crate) const DISK_READ_BYTES: usize = 1024 * 1024;
 /// With what lies between it and the index's entry, in whole blocks.
 pub(crate) const WINDOW_BYTES: usize =
     DISK_READ_BYTES + INDEX_INTERVAL_BYTES as usize + DISK_BLOCK_BYTES;
-pub(crate) const WINDOWS_KEPT: usize = 16;
+const WINDOWS_KEPT: usize = 16;
 /// A read of so much is large: its memory is used again, and it ends with a batch.
 pub(crate) const LARGE_READ_BYTES: usize = 256 * 1024;
 
@@ -97,6 +97,8 @@ pub struct LogDir {
     pub(crate) blocks: RefCell<ChunkPool>,
     /// Memory of large reads: to map it anew costs more than the read.
     pub(crate) windows: RefCell<ChunkPool>,
+    /// How many unused buffers `windows` keeps.
+    pub(crate) windows_kept: Cell<usize>,
     /// Lists of what an operation writes, and of what goes to the journal: as many as were ever in use at once,
     /// not some in each of thousands of logs.
     pub(crate) piece_lists: RefCell<Vec<Vec<DiskRange>>>,
@@ -130,6 +132,12 @@ impl LogDir {
         Self::with_reserve(path, direct, cache, journal, health, Arc::default())
     }
 
+    /// Limits the buffers of large reads, about 1 MiB each, that are kept for reuse.
+    pub fn keep_read_buffers(&self, count: usize) {
+        assert!(count > 0, "large reads reuse at least one buffer");
+        self.windows_kept.set(count);
+    }
+
     /// As `new`, with a reserve for what deletes.
     #[must_use]
     pub fn with_reserve(
@@ -150,6 +158,7 @@ impl LogDir {
             reserve,
             blocks: RefCell::new(ChunkPool::new(DISK_BLOCK_BYTES, 64, 0)),
             windows: RefCell::new(ChunkPool::new(WINDOW_BYTES, WINDOWS_KEPT, 0)),
+            windows_kept: Cell::new(WINDOWS_KEPT),
             piece_lists: RefCell::default(),
             shared_lists: RefCell::default(),
             rot: RefCell::default(),

@@ -7,6 +7,7 @@
 
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
+use crate::journal::files::JournalFiles;
 use crate::journal::frame::{
     ENTRY_BYTES, Entry, EntryKind, FRAME_BYTES_MAX, FrameId, HEAD_BYTES, LogPosition, encode_head,
     frame_bytes,
@@ -17,7 +18,7 @@ use model::{TopicPartition, crc32c};
 use runtime::answers::{AnswerId, Answers};
 use runtime::buffer::{ChunkPool, ChunkWriter, DiskRange, SharedBytes};
 use runtime::clock::{self, Nanos};
-use runtime::file::{File, OpenOptions};
+use runtime::file::File;
 use runtime::notify::Notify;
 use runtime::{fs, timer};
 use std::cell::{Cell, RefCell};
@@ -61,14 +62,12 @@ pub struct Journal {
     file_bytes: u64,
     /// A quarter of a file at most.
     frame_bytes_max: usize,
-    direct: bool,
     me: Weak<Self>,
     work: Notify,
     runs: Cell<bool>,
     /// So many do not want a snapshot just now.
     holds: Cell<usize>,
-    /// How far the space of each file was written before; all of one found at the start.
-    zeroed: [Cell<u64>; JOURNAL_FILES as usize],
+    files: JournalFiles,
     /// Who handed over, and waits.
     answers: Answers<Journaled>,
     state: RefCell<JournalState>,
@@ -152,12 +151,11 @@ impl Journal {
             shard,
             file_bytes,
             frame_bytes_max: (file_bytes as usize / 4).min(FRAME_BYTES_MAX),
-            direct,
             me: Weak::clone(me),
             work: Notify::default(),
             runs: Cell::new(false),
             holds: Cell::new(0),
-            zeroed: [const { Cell::new(u64::MAX) }; JOURNAL_FILES as usize],
+            files: JournalFiles::new(data_dir, shard, file_bytes, direct),
             answers: Answers::default(),
             state: RefCell::new(JournalState {
                 start,
@@ -309,7 +307,7 @@ impl Journal {
         fs::create_dir_all(&dir).map_err(|error| StorageError::of(&dir, "mkdir", &error))?;
         let sequence = self.state.borrow().start.sequence;
         for file in (0..JOURNAL_FILES).rev() {
-            let (file, _) = self.open_file(sequence + file).await?;
+            let (file, _) = self.files.open(sequence + file).await?;
             // A frame makes itself durable, not how long the file is, which a start holds against it. A stop may
             // have come between making it and this.
             let synced = file.sync(false).await;
@@ -357,7 +355,7 @@ impl Journal {
                 None => (state.start.sequence, 0),
             }
         };
-        let (file, zeroed) = self.open_file(sequence).await?;
+        let (file, zeroed) = self.files.open_to_overwrite(sequence).await?;
         let (position, snapshot_end) = (0, 0);
         let current =
             Current { file, sequence, number: 0, previous, position, zeroed, snapshot_end };
@@ -434,22 +432,6 @@ impl Journal {
         let kept = MARK_BYTES + LOG_START_FRAMES_MAX.min(blocks / 8) * DISK_BLOCK_BYTES as u64;
         assert!(kept < self.file_bytes, "a file takes more than its marks");
         kept
-    }
-
-    /// A journal file, as long as it will ever be, and how far its space was written before.
-    async fn open_file(&self, sequence: u64) -> Result<(Rc<File>, u64), StorageError> {
-        let path = journal_path(&self.data_dir, self.shard, sequence);
-        let options = OpenOptions { create: true, write: true, direct: self.direct };
-        let file = File::open(&path, options);
-        let file = Rc::new(file.map_err(|error| StorageError::of(&path, "open", &error))?);
-        let len = file.len().map_err(|error| StorageError::of(&path, "stat", &error))?;
-        if len >= self.file_bytes {
-            return Ok((file, self.zeroed[(sequence % JOURNAL_FILES) as usize].get()));
-        }
-        let allocated = file.allocate(len, self.file_bytes - len).await;
-        allocated.map_err(|error| StorageError::of(&path, "fallocate", &error))?;
-        self.zeroed[(sequence % JOURNAL_FILES) as usize].set(0);
-        Ok((file, 0))
     }
 
     /// Hands over an entry with its bytes; resolves once they are durable, or cannot be.
@@ -847,7 +829,7 @@ impl Journal {
         let mut state = self.state.borrow_mut();
         let current = state.current.as_mut().expect("begun");
         current.zeroed = target;
-        self.zeroed[(current.sequence % JOURNAL_FILES) as usize].set(target);
+        self.files.zeroed[(current.sequence % JOURNAL_FILES) as usize].set(target);
         Ok(())
     }
 

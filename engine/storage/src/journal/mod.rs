@@ -2,6 +2,7 @@
 //!
 //! In: bytes of logs. Out: when they are durable; at a start, what they were. Never: what the bytes mean.
 
+mod files;
 pub mod frame;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]

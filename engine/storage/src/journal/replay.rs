@@ -308,6 +308,19 @@ pub async fn replay(data_dir: &Path) -> Result<Replay, StorageError> {
 /// # Errors
 /// The disk's. Damage is no error: it is told per partition, or of the whole directory in `lost`.
 pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Replay, StorageError> {
+    replay_within(data_dir, known, u64::MAX).await
+}
+
+/// As `replay_known`, for journals that may be larger than the memory limit allows. The files
+/// beyond `bytes_max` are read twice, and only the appends that are in no synced segment are kept.
+///
+/// # Errors
+/// As `replay_known`.
+pub async fn replay_within(
+    data_dir: &Path,
+    known: &KnownJournals,
+    bytes_max: u64,
+) -> Result<Replay, StorageError> {
     let dir = data_dir.join("journal");
     let names = match fs::list(&dir) {
         Ok(names) => names,
@@ -324,7 +337,7 @@ pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Repl
     shards.dedup();
     let mut found = BTreeMap::new();
     for &shard in &shards {
-        found.insert(shard, read_files(&dir, &names, shard, known, &mut replay).await?);
+        found.insert(shard, read_files(&dir, &names, shard, known, bytes_max, &mut replay).await?);
     }
     // A start whose end one shard noted had a whole snapshot in all of them.
     let scans = || found.values().flatten().map(|(_, scan, _)| scan);
@@ -348,7 +361,7 @@ pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Repl
         {
             replay.lost.get_or_insert(missing(path));
         }
-        replay_shard(&files, &mut replay.partitions);
+        replay_shard(&files, &mut replay.partitions).await?;
         let is_there = |known: &&KnownJournal| {
             let newest = files.last().map_or((0, 0), |(_, scan, _)| (scan.journal, scan.sequence));
             known.shard as usize != shard || newest.0 == known.id && newest.1 >= known.sequence
@@ -367,8 +380,8 @@ pub async fn replay_known(data_dir: &Path, known: &KnownJournals) -> Result<Repl
     Ok(replay)
 }
 
-/// A journal file as it was found.
-type FoundFile = (PathBuf, Scan, SharedBytes);
+/// A journal file as it was found, with its bytes unless they were released to save memory.
+type FoundFile = (PathBuf, Scan, Option<SharedBytes>);
 
 /// The files of a shard that hold anything, oldest first.
 async fn read_files(
@@ -376,6 +389,7 @@ async fn read_files(
     names: &[String],
     shard: usize,
     known: &KnownJournals,
+    bytes_max: u64,
     replay: &mut Replay,
 ) -> Result<Vec<FoundFile>, StorageError> {
     let mut files = Vec::new();
@@ -394,7 +408,7 @@ async fn read_files(
             let (path, position) = (path.clone(), bytes.len() as u64);
             replay.lost.get_or_insert(StorageError::Corrupt { path, position, what });
         }
-        files.push((path, scan, bytes));
+        files.push((path, scan, (replay.bytes <= bytes_max).then_some(bytes)));
     }
     files.retain(|(_, scan, _)| !scan.frames.is_empty());
     files.sort_by_key(|(_, scan, _)| scan.sequence);
@@ -443,20 +457,62 @@ async fn read_whole(path: &Path) -> Result<SharedBytes, StorageError> {
     Ok(writer.share(0..writer.filled().min(len)))
 }
 
-fn replay_shard(files: &[FoundFile], partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
-    let mut lost: Option<StorageError> = None;
-    let rot = |path: &Path, position: usize| StorageError::Corrupt {
+/// The bytes of a file, read again if they were released.
+async fn bytes_of((path, scan, bytes): &FoundFile) -> Result<SharedBytes, StorageError> {
+    let bytes = match bytes {
+        Some(bytes) => bytes.clone(),
+        None => read_whole(path).await?,
+    };
+    if bytes.len() < scan.end {
+        let (path, position) = (path.clone(), bytes.len() as u64);
+        return Err(StorageError::Corrupt {
+            path,
+            position,
+            what: "the file shrank during recovery",
+        });
+    }
+    Ok(bytes)
+}
+
+/// Copies the appends that recovery still needs out of their journal files, so that the memory of
+/// the files is freed. An append below the synced position keeps its place but not its bytes.
+fn release_files(partitions: &mut BTreeMap<TopicPartition, PartitionNotes>) {
+    for notes in partitions.values_mut().filter(|notes| !notes.appends.is_empty()) {
+        let synced = notes.synced.map_or(Offset::ZERO, |synced| synced.offset);
+        let needed =
+            |append: &JournaledAppend| if append.end > synced { append.bytes.len() } else { 0 };
+        let mut copy =
+            ChunkWriter::with_capacity(notes.appends.iter().map(needed).sum::<usize>().max(1));
+        for append in &mut notes.appends {
+            let (start, len) = (copy.filled(), needed(append));
+            assert_eq!(copy.append(&append.bytes[..len]), len, "the copy has space for all");
+            append.bytes = copy.share(start..start + len);
+        }
+    }
+}
+
+/// The error for a corrupt frame at this position of a file.
+fn rot(path: &Path, position: usize) -> StorageError {
+    assert!(path.file_name().is_some(), "the error names a journal file");
+    StorageError::Corrupt {
         path: path.to_owned(),
         position: position as u64,
         what: "a journal frame that was durable is unreadable, and with it records that were \
                acknowledged may be",
-    };
+    }
+}
+
+async fn replay_shard(
+    files: &[FoundFile],
+    partitions: &mut BTreeMap<TopicPartition, PartitionNotes>,
+) -> Result<(), StorageError> {
+    let mut lost: Option<StorageError> = None;
     let done = files.iter().rposition(|(_, scan, _)| scan.has_done_mark());
     // A snapshot that has rotted is made up for by the files before it, which are still there: what
     // they say of any partition holds, and all of them are suspect.
     let is_whole = |number: &usize| files[*number].1.rotten.is_empty();
     let used = &files[done.filter(is_whole).unwrap_or(0)..];
-    let Some((path, first, _)) = used.first() else { return };
+    let Some((path, first, _)) = used.first() else { return Ok(()) };
     if done.is_none() && !first.begins_anew() {
         lost.get_or_insert(rot(path, 0));
     }
@@ -468,7 +524,9 @@ fn replay_shard(files: &[FoundFile], partitions: &mut BTreeMap<TopicPartition, P
         }
     }
     let mut seen = Vec::new();
-    for (number, (path, scan, bytes)) in used.iter().enumerate() {
+    for (number, file @ (path, scan, kept)) in used.iter().enumerate() {
+        let bytes = bytes_of(file).await?;
+        assert!(!scan.frames.is_empty(), "files without frames were left out");
         if let Some(at) = scan.rotten.first() {
             lost.get_or_insert(rot(path, *at));
         }
@@ -497,6 +555,9 @@ fn replay_shard(files: &[FoundFile], partitions: &mut BTreeMap<TopicPartition, P
                 notes.on_entry(entry, bytes, || rot(path, *at));
             }
         }
+        if kept.is_none() {
+            release_files(partitions);
+        }
     }
     if let Some(lost) = lost {
         // Which partitions the lost frame held is not known: any of this journal's.
@@ -505,4 +566,5 @@ fn replay_shard(files: &[FoundFile], partitions: &mut BTreeMap<TopicPartition, P
             notes.damage.get_or_insert(lost.clone());
         }
     }
+    Ok(())
 }

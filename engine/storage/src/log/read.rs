@@ -1,7 +1,7 @@
 //! Reading a log from disk: by offset, by time, and loading the index that both need.
 
 use crate::StorageError;
-use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES, WINDOWS_KEPT};
+use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES};
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::log::{Log, LogState, Read, TimestampOffset, block_floor, open_file};
 use crate::log::recovery::{Walk, walk};
@@ -278,7 +278,7 @@ impl Log {
         let (read, writer) = file.read_at(writer, u64::from(from), bytes).await;
         let found = writer.share(0..writer.filled());
         // Counted by what comes back: a read may be given up half-way.
-        if home.windows.borrow().spare() < WINDOWS_KEPT {
+        if home.windows.borrow().spare() < home.windows_kept.get() {
             home.windows.borrow_mut().retire(writer);
         }
         let read = read.map_err(|error| {
