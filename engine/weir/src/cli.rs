@@ -20,8 +20,8 @@ fn command() -> Command {
         .about("Print a script that completes weir's commands in a shell")
         .arg(Arg::new("shell").required(true).value_parser(clap::value_parser!(Shell)));
     let command = Command::new("weir")
-        .version(env!("CARGO_PKG_VERSION"))
-        .about("A Kafka-compatible broker: one thread and one io_uring per core")
+        .version(crate::VERSION)
+        .about("A Kafka-compatible broker: one thread per core, on io_uring or epoll")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(serve_command())

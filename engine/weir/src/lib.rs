@@ -7,3 +7,8 @@ mod admin;
 pub mod cli;
 mod properties;
 mod tools;
+
+/// The abbreviated commit that this program was built from, or `unknown`.
+pub const COMMIT: &str = env!("WEIR_COMMIT");
+/// What `--version` prints after the name of the program.
+pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("WEIR_COMMIT"), ")");
