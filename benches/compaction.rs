@@ -66,7 +66,7 @@ async fn compacted(log: &Log) -> (Duration, u64, u64) {
 
 fn compaction(c: &mut Criterion) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
-    let runtime = Runtime::new(Io::Uring).expect("io_uring");
+    let runtime = Runtime::new(Io::Host).expect("a runtime");
     let cache = TailCache::new(16 << 20);
     let mut group = c.benchmark_group("compaction");
     group.sample_size(10).throughput(Throughput::Bytes(LOG_BYTES));

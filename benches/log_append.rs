@@ -59,7 +59,7 @@ async fn sync_all(logs: &[Rc<Log>], bytes: &[u8]) {
 
 fn log_append(c: &mut Criterion) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
-    let runtime = Runtime::new(Io::Uring).expect("io_uring");
+    let runtime = Runtime::new(Io::Host).expect("a runtime");
     let cache = TailCache::new(64 << 20);
     let bytes = batch(63, 1024);
     let view = RecordBatch::validate_produced(&bytes, 1 << 20).expect("a good batch");
@@ -106,7 +106,7 @@ fn sync_all_by_std(files: &[std::fs::File], position: &mut u64, bytes: &[u8]) {
 
 fn many_syncs(c: &mut Criterion, records: u32, record_bytes: usize) {
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-bench").expect("a directory");
-    let runtime = Runtime::new(Io::Uring).expect("io_uring");
+    let runtime = Runtime::new(Io::Host).expect("a runtime");
     let bytes = batch(records, record_bytes);
     let mut group =
         c.benchmark_group(format!("sync of {PARTITIONS} partitions, {} bytes each", bytes.len()));

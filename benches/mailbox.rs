@@ -9,7 +9,7 @@ fn hop(c: &mut Criterion) {
     let cpus = thread::cpus();
     let other = cpus[1 % cpus.len()];
     let echo = thread::spawn("echo", Some(other), move || {
-        let runtime = Runtime::new(Io::Uring).expect("io_uring");
+        let runtime = Runtime::new(Io::Host).expect("a runtime");
         let served = runtime.block_on(async {
             let mailbox = second.sit();
             loop {
@@ -24,7 +24,7 @@ fn hop(c: &mut Criterion) {
         });
         served.expect("only the twin stops");
     });
-    let runtime = Runtime::new(Io::Uring).expect("io_uring");
+    let runtime = Runtime::new(Io::Host).expect("a runtime");
     let mailbox = runtime.block_on(async { first.sit() }).expect("only the twin stops");
     let mut asked = 0u64;
     let mut ask = |message| {

@@ -73,6 +73,7 @@ fn main() {
     let mut one = Broker::start("1");
     of_one_shard(&mut one.client);
     of_two_shards(&mut Broker::start("2"));
+    println!("I/O back end: {}", runtime::io_backend::selected().name());
 }
 
 fn of_one_shard(client: &mut Client) {

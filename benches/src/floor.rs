@@ -81,7 +81,7 @@ fn main() {
         let port = i32::from(address.port());
         let cpu = Some(cpus[number]);
         let thread = runtime::thread::spawn("floor", cpu, move || {
-            let runtime = Runtime::new(Io::Uring).expect("io_uring");
+            let runtime = Runtime::new(Io::Host).expect("a runtime");
             runtime.block_on(accept(listener, args, number, port)).expect("only the twin stops");
         });
         threads.push(thread.expect("a thread"));

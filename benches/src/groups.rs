@@ -71,7 +71,7 @@ enum Mode {
 fn main() -> Result<(), String> {
     let args = Rc::new(Args::parse());
     let _ = process::raise_open_files();
-    let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
+    let runtime = Runtime::new(Io::Host).map_err(|error| error.to_string())?;
     let done = runtime.block_on(async {
         match args.mode {
             Mode::Heartbeats | Mode::ConsumerHeartbeats => heartbeats(&args).await,

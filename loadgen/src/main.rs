@@ -38,6 +38,11 @@ fn dispatch(cli: Cli) -> Result<Ending, Failure> {
         let _ = std::io::stdout().write_all(run.outline().as_bytes());
         return Ok(Ending::Fine);
     }
+    let choice = match cli.run_args() {
+        Some(run) => run.io,
+        None => options::io::from_environment().map_err(Failure::usage)?,
+    };
+    runtime::io_backend::choose(choice.unwrap_or_default());
     match cli.command {
         None => on_runtime(|session| execute::run(cli.run, session)),
         Some(Command::Search(args)) => on_runtime(|session| search::run(args, session)),

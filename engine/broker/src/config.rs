@@ -13,6 +13,7 @@ use coordinator::{
     StreamsGroupConfig, TransactionConfig,
 };
 use model::BrokerId;
+use runtime::io_backend::IoChoice;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,6 +24,21 @@ use transport::door::Door;
 
 /// Three files of at least four frames.
 const JOURNAL_BYTES_MIN: u64 = 24 * 1024 * 1024;
+/// Kafka's largest default batch, and space for the request around it.
+const RECEIVE_CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
+const SPARE_BUFFERS: usize = 16;
+
+/// The value of `weir.pin.threads`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PinThreads {
+    /// Pin only when the broker has its CPUs to itself.
+    Auto,
+    /// Pin each shard to one CPU.
+    Always,
+    /// Let the kernel place the threads.
+    Never,
+}
+
 /// Where the newest records are, so that they outlive the process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailShared {
@@ -106,6 +122,16 @@ pub struct Config {
     pub tail_cache_bytes: usize,
     pub tail_shared: TailShared,
     pub direct_io: bool,
+    pub io: IoChoice,
+    pub pin_threads: PinThreads,
+    /// A request that is larger than this takes memory from the request budget while it arrives.
+    pub receive_chunk_bytes: usize,
+    /// Buffers of about 1 MiB that a shard keeps for reuse, for receiving and per log directory.
+    pub spare_buffers: usize,
+    /// Bytes of journal files that recovery may hold in memory at once.
+    pub journal_read_bytes_max: usize,
+    /// The values in force of the settings that were reduced to fit the host.
+    pub derived: BTreeMap<&'static str, String>,
     /// What was set by file or flag, by name: for DescribeConfigs.
     pub set: BTreeMap<String, String>,
 }
@@ -125,6 +151,8 @@ impl Config {
     ///
     /// # Errors
     /// An unknown name or a value out of range; the text says which and what is allowed.
+    ///
+    /// Long: one line for each field.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
         let values = Values::read(pairs)?;
         let (get, number) = (|name| values.text(name), |name| values.number(name));
@@ -181,6 +209,12 @@ impl Config {
             tail_cache_bytes: number("weir.tail.cache.bytes") as usize,
             tail_shared: values.tail_shared(),
             direct_io: values.flag("weir.direct.io"),
+            io: values.io()?,
+            pin_threads: values.pin_threads()?,
+            receive_chunk_bytes: RECEIVE_CHUNK_BYTES,
+            spare_buffers: SPARE_BUFFERS,
+            journal_read_bytes_max: usize::MAX,
+            derived: BTreeMap::new(),
             set: BTreeMap::new(),
         };
         config.check_metrics_address()?;
@@ -195,10 +229,9 @@ impl Config {
     /// A setting's value as text, and whether it was set rather than default.
     #[must_use]
     pub fn value_of(&self, setting: &Setting) -> (String, bool) {
-        match self.set.get(setting.name) {
-            Some(value) => (value.clone(), true),
-            None => (setting.default.to_owned(), false),
-        }
+        let set = self.set.get(setting.name);
+        let value = self.derived.get(setting.name).or(set);
+        (value.map_or(setting.default, String::as_str).to_owned(), set.is_some())
     }
 }
 
@@ -224,6 +257,21 @@ impl Values {
             path => CommandConfig::from_str(path).map_err(|why| format!("{file}: {why}"))?.security,
         };
         Ok(Some(ShadowOf { servers: servers.to_owned(), security }))
+    }
+
+    fn io(&self) -> Result<IoChoice, String> {
+        let text = self.text("weir.io");
+        text.parse().map_err(|why| format!("weir.io={text:?}: {why}"))
+    }
+
+    fn pin_threads(&self) -> Result<PinThreads, String> {
+        let text = self.text("weir.pin.threads");
+        match text.trim().to_ascii_lowercase().as_str() {
+            "auto" => Ok(PinThreads::Auto),
+            "true" => Ok(PinThreads::Always),
+            "false" => Ok(PinThreads::Never),
+            _ => Err(format!("weir.pin.threads={text:?}: expected auto, true or false")),
+        }
     }
 
     fn tail_shared(&self) -> TailShared {
@@ -429,6 +477,8 @@ mod tests {
             ("listeners", "nonsense", "HOST:PORT"),
             ("weir.metrics.listen", "nonsense", "HOST:PORT"),
             ("weir.direct.io", "maybe", "true nor false"),
+            ("weir.io", "aio", "auto, uring or epoll"),
+            ("weir.pin.threads", "yes", "auto, true or false"),
             ("log.dirs", "a,,b", "different directories"),
             ("weir.journal.bytes", "5", "at least"),
             ("weir.durability", "ram", "memory"),

@@ -23,4 +23,5 @@ mod settings;
 mod shadow;
 mod shard;
 mod sharing;
+mod sizing;
 mod steering;

@@ -10,12 +10,13 @@ use crate::copying::committed;
 use crate::copying::throttle::Throttles;
 use crate::found::{Owner, check_owner, tell_found, tell_left};
 pub use crate::machine::Means;
+use crate::machine::shard_thread;
 use crate::network::listeners::{Endpoint, ListenerSetting};
 use crate::network::open_files::{self, OpenFiles};
 use crate::network::peers::Peers;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
-use crate::observe::logging::{self, info, warning};
+use crate::observe::logging::{info, warning};
 use crate::observe::metrics_server;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::shadow_counts::ShadowCounts;
@@ -32,7 +33,8 @@ use runtime::left_memory::Run;
 use runtime::mailbox::{MeshSeat, mesh};
 use runtime::process::{self, StopSignals};
 use runtime::socket::Listener;
-use runtime::{Io, Runtime, clock, spawn, thread, threads, timer};
+use runtime::threads::Threads;
+use runtime::{clock, io_backend, spawn, thread, timer};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -43,7 +45,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
-use storage::directory::data_dirs::{Place, Recovery, find};
+use storage::directory::data_dirs::{Place, Recovery, find_within};
 use storage::directory::high_watermarks;
 use storage::directory::log_manager::{JournalStep, SharedDir, StepOutcome};
 use storage::directory::reserve::Reserve;
@@ -70,9 +72,7 @@ pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
     let signals = StopSignals::listen().map_err(|error| format!("signals: {error}"))?;
     // Only then: a thread that began before would be ended by them.
-    logging::start()?;
-    let means = Means::of_this_machine(&mut config);
-    let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
+    let (means, runtime) = Means::of_this_machine(&mut config)?;
     let served = serve(config, means, Box::pin(signals.wait()), ready);
     runtime.block_on(served).expect("only the twin stops")
 }
@@ -105,9 +105,9 @@ async fn serve_until(
         means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
     }
     if config.controller.is_some() && config.member.is_none() {
-        return serve_controller(&config, stop, ready).await;
+        return serve_controller(&config, &mut means.threads, stop, ready).await;
     }
-    let mut started = start(config, &means).await?;
+    let mut started = start(config, &mut means).await?;
     let beside = started.beside.take();
     let served = serve_started(started, means, stop, ready).await;
     if let Some(beside) = beside {
@@ -120,14 +120,19 @@ async fn serve_until(
 /// Serves as a controller alone.
 async fn serve_controller(
     config: &Config,
+    threads: &mut Threads,
     stop: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
     let (listener, at) = bind_controller(config).await?.expect("it is one");
     let address = listener.local_address().map_err(|error| error.to_string())?;
-    let beside =
-        Beside::start(config, listener, at, beside::fresh_cluster_id(), &Owner::default())?;
-    info!("controller {} listens on {address}", config.node_id);
+    let cluster_id = beside::fresh_cluster_id();
+    let beside = Beside::start(config, listener, at, cluster_id, &Owner::default(), threads)?;
+    info!(
+        "controller {} listens on {address}, io={}",
+        config.node_id,
+        io_backend::selected().name()
+    );
     ready(&[address], None);
     let handle = beside.handle();
     let failed = async { Err(beside::until_failed(&handle).await) };
@@ -155,6 +160,7 @@ fn start_controller(
     bound: Option<(Listener, Endpoint)>,
     own_cluster_id: &str,
     owner: &Owner,
+    threads: &mut Threads,
 ) -> Result<Option<Beside>, String> {
     let Some((listener, at)) = bound else { return Ok(None) };
     if let Some(member) = &mut config.member {
@@ -163,12 +169,12 @@ fn start_controller(
             others.split(',').filter(|other| !other.is_empty() && **other != at.to_string());
         member.controllers = others.chain([&*at.to_string()]).collect::<Vec<_>>().join(",");
     }
-    Beside::start(config, listener, at, own_cluster_id.to_owned(), owner).map(Some)
+    Beside::start(config, listener, at, own_cluster_id.to_owned(), owner, threads).map(Some)
 }
 
 async fn serve_started(
     mut started: Started,
-    means: Means,
+    mut means: Means,
     stop: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
@@ -182,8 +188,8 @@ async fn serve_started(
         let recovery = Arc::clone(&started.recovery);
         let cpu = means.cpus.get(shard % means.cpus.len().max(1)).copied();
         let follow = move || follow(node, seat, image, recovery, listeners);
-        let thread = threads::start(&format!("weir-shard-{shard}"), cpu, follow);
-        threads.push(thread.map_err(|error| format!("cannot start a thread: {error}"))?);
+        let thread = means.threads.start(&shard_thread(shard), cpu, follow);
+        threads.push(thread.map_err(|error| error.to_string())?);
     }
     let seat = seats.pop().expect("shard 0 has a seat");
     if let Some(cpu) = means.cpus.first() {
@@ -417,11 +423,12 @@ fn tell_serving(node: &Node, addresses: &[SocketAddr], shards: usize) {
     let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
     let dirs: Vec<String> = node.dirs.iter().map(|dir| dir.path.display().to_string()).collect();
     info!(
-        "weir {} serves {} from {} with {shards} shards, leader epoch {}",
+        "weir {} serves {} from {} with {shards} shards, leader epoch {}, io={}",
         env!("CARGO_PKG_VERSION"),
         addresses.join(", "),
         dirs.join(", "),
-        node.epoch
+        node.epoch,
+        io_backend::selected().name()
     );
 }
 
@@ -595,7 +602,7 @@ async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
     bind_alone(address, "weir.metrics.listen").await.map(Some)
 }
 
-async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
+async fn start(mut config: Config, means: &mut Means) -> Result<Started, String> {
     let shards = means.shards;
     let told_as = told_as(&config, shards)?;
     // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
@@ -615,8 +622,8 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     };
     let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
     // The directories only then: a start that cannot listen has not touched them.
-    let mut found =
-        find(&config.data_dirs, config.node_id).await.map_err(|error| error.to_string())?;
+    let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
+    let mut found = found.map_err(|error| error.to_string())?;
     tell_found(&found);
     let owner = check_owner(&config, &found, controller.as_ref().map(|(_, at)| at)).await?;
     let store = found.catalog_store();
@@ -634,7 +641,8 @@ async fn start(mut config: Config, means: &Means) -> Result<Started, String> {
     let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
     let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
-    let beside = start_controller(&mut config, controller, &own_cluster_id, &owner)?;
+    let beside =
+        start_controller(&mut config, controller, &own_cluster_id, &owner, &mut means.threads)?;
     let served = config.listeners.iter().zip(&addresses);
     let node = Node {
         controller: beside.as_ref().map(Beside::handle),

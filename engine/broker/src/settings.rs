@@ -158,14 +158,15 @@ settings! {
      -9) or disk (survives a power cut); topics may set weir.durability";
     "weir.journal.bytes" = "100663296", Long("BYTES", 0, 1 << 32),
     "Space per shard and directory that makes small writes of many partitions durable at once; bounds \
-     what a start after a crash reads; 0: every partition syncs alone";
+     what a start after a crash reads; 0: every partition syncs alone. The default is reduced so that all \
+     journals take at most a tenth of a volume and an eighth of the memory limit";
     "log.cleanup.policy" = "delete", OfTopics("POLICY"),
     "What happens to old records: delete, compact or both; topics may set cleanup.policy";
     "log.cleaner.backoff.ms" = "15000", Long("MS", 1, MAX),
     "How often to look for logs to compact";
     "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
     "Memory per shard for the keys of the log that is being compacted, 32 bytes each; if they do not fit, \
-     it takes more passes";
+     it takes more passes. The default is reduced to fit the memory limit";
     "log.cleaner.delete.retention.ms" = "86400000", OfTopics("MS"),
     "How long compaction keeps tombstones; topics may set delete.retention.ms";
     "log.cleaner.max.compaction.lag.ms" = "9223372036854775807", OfTopics("MS"),
@@ -286,7 +287,8 @@ settings! {
     "A consumer that keeps up with busy partitions is answered once in so long, with all that came: less CPU, and \
      records reach it at most so much later; 0: each batch at once";
     "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, REQUEST_BYTES_MAX_DEFAULT as i64),
-    "A connection that announces a larger request is closed";
+    "A connection that announces a larger request is closed. The default is reduced to an eighth of \
+     the memory limit";
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),
     "Connections at a time, over all shards, and never more than half of the limit of open files; others \
      wait until one is closed";
@@ -299,11 +301,11 @@ settings! {
     "queued.max.request.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Requests being worked off at a time, over all shards; as much again for those of more than 1 MiB \
      while they are received, and for fetches that wait for records. Others wait in their connections, \
-     and a fetch half a second at most";
+     and a fetch half a second at most. The default is reduced to 1/16 of the memory limit";
     "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Answers to fetches that clients have not taken yet, over all shards; as it is used up, fetches are \
      answered with less at a time. As much again for all other answers: beyond it large ones wait, and \
-     connections that do not read theirs are closed";
+     connections that do not read theirs are closed. The default is reduced to 1/16 of the memory limit";
     "weir.clamp.replication.factor" = "false", Flag,
     "A topic asked for with more replicas than there are brokers gets as many as there are, instead of \
      being refused: for programs written for a larger cluster";
@@ -365,15 +367,21 @@ settings! {
     "weir.shadow.command.config" = "", Text("FILE"),
     "Kafka's client properties for that cluster (TLS, SASL)";
     "weir.shards" / "shards" = "0", Int("N", 0, 256),
-    "Threads that serve, each with its core and ring; 0: one per core, and no more than the CPU quota of \
-     the container gives time for";
+    "Number of threads that serve requests. 0 means one per CPU, but no more than the container's CPU \
+     quota and no more than one per 64 MiB of the memory limit";
+    "weir.io" = "auto", Text("auto|uring|epoll"),
+    "I/O back end. auto uses io_uring and falls back to epoll where io_uring is denied; durability is \
+     the same on both";
+    "weir.pin.threads" = "auto", Text("auto|true|false"),
+    "Whether each shard is pinned to one CPU. auto pins only if there is one shard per allowed CPU, no \
+     lower CPU quota, and, in a container, a cpuset of its own";
     "weir.shards.as.brokers" = "false", Flag,
     "Tell clients of each shard as a broker of its own, at the listener's port plus the shard's number: they \
      ask the core that has the partition, and nothing crosses between cores. These ports must be free, and \
      open to clients";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
-    "Memory per shard that holds the newest records, taken at the start; of all shards at most half of a \
-     control group's memory.max";
+    "Memory per shard that holds the newest records, allocated at startup. All shards together take at \
+     most a quarter of the memory limit by default, and at most half if this is set";
     "weir.tail.shared" = "auto", Text("auto|none|DIR"),
     "Where that memory outlives the process, so that acks=1 waits for no disk and is safe from kill -9: a \
      directory of a tmpfs; auto: /dev/shm, but not in a container, whose memory may end with it; none: acks=1 \

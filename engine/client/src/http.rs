@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_server_that_never_answers_is_given_up() {
-        let runtime = Runtime::new(Io::Uring).unwrap();
+        let runtime = Runtime::new(Io::Host).unwrap();
         // It takes connections by the kernel's queue and reads nothing.
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap().to_string();

@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn what_a_name_meant_last_holds_while_nobody_answers() {
-        let runtime = Runtime::new(Io::Uring).unwrap();
+        let runtime = Runtime::new(Io::Host).unwrap();
         let found = runtime.block_on(async {
             let known: SocketAddr = "10.1.2.3:9092".parse().unwrap();
             let gone = "gone.invalid:9092";

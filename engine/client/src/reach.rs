@@ -159,7 +159,7 @@ mod tests {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
         let security = Security::of(&properties)?;
-        let runtime = Runtime::new(Io::Uring).unwrap();
+        let runtime = Runtime::new(Io::Host).unwrap();
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = format!("localhost:{}", listener.local_address().unwrap().port());
         let done = runtime.block_on(async move {

@@ -26,7 +26,7 @@ pub fn unix_ms() -> i64 {
 
 fn simulated() -> Option<(Nanos, i64)> {
     try_with_core(|core| match &*core.backend.borrow() {
-        Backend::Ring(_) => None,
+        Backend::Ring(_) | Backend::Epoll(_) => None,
         Backend::Simulated(twin) => Some((twin.now(), twin.unix_ms())),
     })
     .flatten()

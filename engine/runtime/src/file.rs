@@ -2,27 +2,21 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, DiskRange};
+use crate::descriptor::Descriptor;
 use crate::op::{Op, result_of};
 pub use crate::open_options::OpenOptions;
-use crate::submit::submit;
+use crate::ring::RINGS_TRUNCATE;
+use crate::submit::{Submitted, submit, submit_on};
 use crate::thread_core::{Backend, with_core, with_twin};
 use std::ffi::CString;
 use std::io;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::Arc;
 
 /// Of files that are made.
 const MODE: u32 = 0o640;
-
-/// Asked, not tried: an operation that the kernel does not know ends the submission of those behind it.
-static RINGS_TRUNCATE: LazyLock<bool> = LazyLock::new(|| {
-    let mut probe = io_uring::Probe::new();
-    let asked =
-        io_uring::IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
-    asked.is_ok() && probe.is_supported(io_uring::opcode::Ftruncate::CODE)
-});
 
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
@@ -31,16 +25,34 @@ pub struct File {
     fd: RawFd,
     direct: bool,
     simulated: bool,
+    /// Closes a real file once no operation uses it.
+    descriptor: Option<Arc<Descriptor>>,
 }
 
 impl File {
+    /// Takes ownership of a descriptor that open(2) has just returned.
+    fn opened(fd: RawFd, direct: bool) -> Self {
+        // SAFETY: the descriptor is new, so nothing else owns it.
+        let descriptor = Some(unsafe { Descriptor::own(fd) });
+        Self { fd, direct, simulated: false, descriptor }
+    }
+
+    fn submit(&self, op: Op) -> Submitted {
+        submit_on(self.descriptor.as_ref(), op)
+    }
+
     /// Opens `path`. Falls back to the page cache where O_DIRECT is refused.
     ///
     /// # Errors
     /// As open(2).
     pub fn open(path: &Path, options: OpenOptions) -> io::Result<Self> {
         if let Some(opened) = with_twin(|twin| twin.open(path, options)) {
-            return opened.map(|fd| Self { fd, direct: options.direct, simulated: true });
+            return opened.map(|fd| Self {
+                fd,
+                direct: options.direct,
+                simulated: true,
+                descriptor: None,
+            });
         }
         let name = CString::new(path.as_os_str().as_bytes())
             .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "path holds a zero byte"))?;
@@ -52,14 +64,14 @@ impl File {
         if options.direct {
             let fd = open(flags | libc::O_DIRECT);
             if fd >= 0 {
-                return Ok(Self { fd, direct: true, simulated: false });
+                return Ok(Self::opened(fd, true));
             }
         }
         let fd = open(flags);
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        Ok(Self { fd, direct: false, simulated: false })
+        Ok(Self::opened(fd, false))
     }
 
     /// Opens `path` to be written, and makes it if it is not there. A disk that stalls holds up only the caller.
@@ -89,7 +101,7 @@ impl File {
             let flags = flags | if direct { libc::O_DIRECT } else { 0 };
             let (fd, _) = submit(Op::Open { path, flags, mode: MODE }).await;
             if fd >= 0 || !direct {
-                return result_of(fd).map(|_| Self { fd, direct, simulated: false });
+                return result_of(fd).map(|_| Self::opened(fd, direct));
             }
             direct = false;
         }
@@ -120,7 +132,7 @@ impl File {
                 position: position + read as u64,
                 len_max: len - read,
             };
-            let (result, op) = submit(op).await;
+            let (result, op) = self.submit(op).await;
             let Op::Read { into: returned, .. } = op else { unreachable!("the op comes back") };
             into = returned;
             match result_of(result) {
@@ -151,7 +163,7 @@ impl File {
         while !pieces.is_empty() {
             let taken = std::mem::take(pieces);
             let (result, op) =
-                submit(Op::Write { fd: self.fd, pieces: taken, position, dsync }).await;
+                self.submit(Op::Write { fd: self.fd, pieces: taken, position, dsync }).await;
             let Op::Write { pieces: returned, .. } = op else { unreachable!("the op comes back") };
             *pieces = returned;
             let written = match result_of(result) {
@@ -174,8 +186,8 @@ impl File {
             });
             if !pieces.is_empty() {
                 with_core(|core| {
-                    if let Backend::Ring(ring) = &mut *core.backend.borrow_mut() {
-                        ring.counters.short_writes.add(1);
+                    if let Some(counters) = core.backend.borrow().counters() {
+                        counters.short_writes.add(1);
                     }
                 });
             }
@@ -188,7 +200,7 @@ impl File {
     /// # Errors
     /// As fsync(2). Never retry: after a failure the kernel may have dropped the data.
     pub async fn sync(&self, data_only: bool) -> io::Result<()> {
-        let (result, _) = submit(Op::Sync { fd: self.fd, data_only }).await;
+        let (result, _) = self.submit(Op::Sync { fd: self.fd, data_only }).await;
         result_of(result).map(drop)
     }
 
@@ -197,7 +209,7 @@ impl File {
     /// # Errors
     /// As fallocate(2); ENOSPC when the disk is full.
     pub async fn allocate(&self, position: u64, bytes: u64) -> io::Result<()> {
-        let (result, _) = submit(Op::Allocate { fd: self.fd, position, bytes }).await;
+        let (result, _) = self.submit(Op::Allocate { fd: self.fd, position, bytes }).await;
         match result_of(result) {
             // A file system without fallocate: extend only, and let writes find the space.
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
@@ -207,18 +219,19 @@ impl File {
         }
     }
 
-    /// As `set_len`. From Linux 6.9 on a disk that stalls holds up only the caller.
+    /// As `set_len`. On epoll, and on io_uring from Linux 6.9 on, a disk that stalls holds up only the caller.
     ///
     /// # Errors
     /// As ftruncate(2).
     pub async fn truncate(&self, bytes: u64) -> io::Result<()> {
         // SAFETY: the descriptor of a real file is open as long as `self` lives.
         let own = || unsafe { std::os::fd::BorrowedFd::borrow_raw(self.fd) }.try_clone_to_owned();
+        let is_on_epoll = with_core(|core| matches!(*core.backend.borrow(), Backend::Epoll(_)));
         if !self.simulated
-            && *RINGS_TRUNCATE
+            && (is_on_epoll || *RINGS_TRUNCATE)
             && let Ok(fd) = own()
         {
-            let (result, _) = submit(Op::Truncate { fd, bytes }).await;
+            let (result, _) = self.submit(Op::Truncate { fd, bytes }).await;
             return result_of(result).map(drop);
         }
         self.set_len(bytes)
@@ -289,14 +302,5 @@ impl File {
         }
         let error = io::Error::last_os_error();
         if error.raw_os_error() == Some(libc::EWOULDBLOCK) { Ok(false) } else { Err(error) }
-    }
-}
-
-impl Drop for File {
-    fn drop(&mut self) {
-        if !self.simulated {
-            // SAFETY: ours alone; operations in flight hold their own reference in the kernel.
-            unsafe { libc::close(self.fd) };
-        }
     }
 }

@@ -314,8 +314,8 @@ impl TemporaryDir {
         Ok(Self { path, _in_use: in_use })
     }
 
-    /// Removes those under `parent` whose processes were killed.
-    pub fn sweep(parent: &Path, prefix: &str) {
+    /// Removes those under `parent` whose processes were killed, calling `before_removal` for each.
+    pub fn sweep(parent: &Path, prefix: &str, before_removal: impl Fn(&Path)) {
         let now_ms = crate::clock::unix_ms();
         for name in list(parent).unwrap_or_default() {
             let random = name.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('-'));
@@ -328,6 +328,7 @@ impl TemporaryDir {
             }
             let in_use = std::fs::OpenOptions::new().append(true).open(&path);
             if in_use.is_ok_and(|file| file.try_lock().is_ok()) {
+                before_removal(&path.with_extension(""));
                 let _ = std::fs::remove_dir_all(path.with_extension(""));
                 let _ = std::fs::remove_file(&path);
             }
@@ -373,7 +374,9 @@ mod tests {
                 file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(9)).unwrap();
             }
         }
-        TemporaryDir::sweep(parent.path(), "data");
+        TemporaryDir::sweep(parent.path(), "data", |dir| {
+            assert!(dir.ends_with("data-00000000000000aa"))
+        });
         let left = list(parent.path()).unwrap();
         assert!(!left.iter().any(|name| name.contains("00000000aa")), "{left:?}");
         assert!(in_use.path().exists() && left.len() == 7, "{left:?}");

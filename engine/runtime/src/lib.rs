@@ -1,4 +1,4 @@
-//! One thread, one ring: tasks, timers, buffers, files, sockets, mailboxes; and a simulated twin.
+//! One event loop per thread, on io_uring or epoll: tasks, timers, buffers, files, sockets, mailboxes; and a simulated twin.
 //!
 //! In: submissions. Out: completions, wake-ups, time, random numbers. Never: anything of Kafka.
 //!
@@ -11,10 +11,15 @@ mod atomics;
 pub mod budget;
 pub mod buffer;
 pub mod clock;
+mod counters;
+mod descriptor;
 mod doorbell;
+mod epoll;
 pub mod file;
+mod file_call;
 pub mod fs;
 mod generator;
+pub mod io_backend;
 pub mod lasting;
 pub mod left_memory;
 pub mod mailbox;
@@ -38,12 +43,15 @@ pub mod threads;
 pub mod timer;
 mod timers;
 pub mod turns;
+mod uring_denial;
+pub mod volume;
 pub mod watch;
 pub mod world;
 
 pub use simulated::Stopped;
 pub use slice::Slice;
 
-pub use ring::{Counters, process_io_counters};
+pub use counters::{Counters, process_io_counters};
 
-pub use reactor::{Io, Runtime, RuntimeError, all, both, io_counters, race, spawn, yield_now};
+pub use io_backend::RuntimeError;
+pub use reactor::{Io, Runtime, all, both, check_uring, io_counters, race, spawn, yield_now};

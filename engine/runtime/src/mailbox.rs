@@ -5,14 +5,15 @@
 //! their sender and are bounded by the requests in flight.
 
 use crate::doorbell::Doorbell;
+use crate::epoll::WakeEvent;
 use crate::thread_core::{Backend, MeshEnd, with_core};
 use crossbeam::queue::ArrayQueue;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 
 /// Messages a queue between two shards holds.
@@ -23,6 +24,8 @@ struct Door {
     bell: Doorbell,
     /// The descriptor of its ring; in the twin the number of its thread.
     number: AtomicU64,
+    /// What wakes its shard on the epoll back end. All shards of a mesh use the same back end.
+    event: OnceLock<Arc<WakeEvent>>,
 }
 
 struct Mesh<M> {
@@ -42,7 +45,7 @@ pub struct MeshSeat<M> {
 /// Makes the mesh of `shards` shards.
 #[must_use]
 pub fn mesh<M: Send + 'static>(shards: usize) -> Vec<MeshSeat<M>> {
-    let door = || Door { bell: Doorbell::new(), number: AtomicU64::new(0) };
+    let door = || Door { bell: Doorbell::new(), number: AtomicU64::new(0), event: OnceLock::new() };
     let mesh = Arc::new(Mesh {
         doors: (0..shards).map(|_| door()).collect(),
         queues: (0..shards)
@@ -80,6 +83,10 @@ impl<M: Send + 'static> MeshSeat<M> {
         with_core(|core| {
             let number = match &*core.backend.borrow() {
                 Backend::Ring(ring) => ring.raw_fd() as u64,
+                Backend::Epoll(epoll) => {
+                    let _ = mailbox.mesh.doors[mailbox.shard].event.set(epoll.wake_event());
+                    0
+                }
                 Backend::Simulated(twin) => twin.place().map_or(0, |place| place.core),
             };
             mailbox.mesh.doors[mailbox.shard].number.store(number, Ordering::SeqCst);
@@ -136,6 +143,7 @@ impl<M: Send + 'static> Mailbox<M> {
             let number = door.number.load(Ordering::SeqCst);
             with_core(|core| match &mut *core.backend.borrow_mut() {
                 Backend::Ring(ring) => ring.wake_ring(number as i32),
+                Backend::Epoll(epoll) => epoll.wake(door.event.get().expect("it uses epoll, too")),
                 Backend::Simulated(twin) => {
                     if let Some(place) = twin.place() {
                         place.shared.woken.borrow_mut().push(number);

@@ -8,6 +8,13 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nanos(pub u64);
 
+/// When a wait must end, and how much time is left until then.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadline {
+    pub(crate) at: Nanos,
+    pub(crate) left_ns: u64,
+}
+
 impl Nanos {
     /// Nanoseconds from `earlier` to here; 0 if it is later.
     #[must_use]

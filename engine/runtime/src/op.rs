@@ -5,10 +5,12 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, DiskRange, SharedBytes};
+use crate::descriptor::Descriptor;
 use std::ffi::CString;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::RawFd;
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
 use std::task::Waker;
 
 /// One asynchronous operation with everything it needs to own.
@@ -44,7 +46,7 @@ pub(crate) enum Op {
     },
     Truncate {
         /// Its own: a worker of the kernel looks the number up, perhaps after the file was closed.
-        fd: std::os::fd::OwnedFd,
+        fd: OwnedFd,
         bytes: u64,
     },
     Rename {
@@ -77,6 +79,20 @@ pub(crate) enum Op {
     },
 }
 
+impl Op {
+    /// Whether epoll can wait for this operation.
+    pub(crate) fn is_on_socket(&self) -> bool {
+        matches!(
+            self,
+            Self::Accept { .. }
+                | Self::Connect { .. }
+                | Self::Receive { .. }
+                | Self::Send { .. }
+                | Self::Readable { .. }
+        )
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SlotState {
     Free,
@@ -93,6 +109,10 @@ pub(crate) struct Slot {
     pub(crate) iovecs: Vec<libc::iovec>,
     pub(crate) message: libc::msghdr,
     pub(crate) address: libc::sockaddr_storage,
+    /// On epoll, the reference that keeps the operation's file or socket open.
+    pub(crate) descriptor: Option<Arc<Descriptor>>,
+    /// On epoll, the bytes of a send that the kernel has taken so far.
+    pub(crate) sent_bytes: usize,
 }
 
 /// All slots of one thread; grown on demand, reused without allocation.
@@ -114,6 +134,8 @@ impl Slots {
                 iovecs: Vec::new(),
                 message,
                 address,
+                descriptor: None,
+                sent_bytes: 0,
             }));
             self.slots.len() as u32 - 1
         });
@@ -152,6 +174,7 @@ impl Slots {
         let slot = &mut self.slots[index as usize];
         slot.state = SlotState::Free;
         slot.waker = None;
+        slot.descriptor = None;
         self.free.push(index);
         std::mem::replace(&mut slot.op, Op::None)
     }
@@ -170,6 +193,33 @@ impl Slots {
 
 pub(crate) fn result_of(result: i32) -> io::Result<usize> {
     usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))
+}
+
+/// Repeats a system call while signals interrupt it. Returns its result, or its negated errno.
+pub(crate) fn retrying(mut call: impl FnMut() -> isize) -> i32 {
+    loop {
+        let result = call();
+        if result >= 0 {
+            // Linux transfers less than 2 GiB in one call.
+            return result as i32;
+        }
+        match io::Error::last_os_error().raw_os_error() {
+            Some(libc::EINTR) => {}
+            errno => return -errno.unwrap_or(libc::EIO),
+        }
+    }
+}
+
+/// Takes ownership of the descriptor that a system call has just returned.
+///
+/// # Safety
+/// `result` is negative, or a descriptor that nothing else owns.
+pub(crate) unsafe fn owned(result: RawFd) -> io::Result<OwnedFd> {
+    if result < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the caller guarantees it.
+    Ok(unsafe { OwnedFd::from_raw_fd(result) })
 }
 
 /// Counts received bytes in the writer that the operation owns.

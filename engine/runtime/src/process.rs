@@ -1,16 +1,17 @@
 //! This process and others: signals, CPU time, memory, descriptors.
 #![allow(unsafe_code)]
 
+use crate::descriptor::Descriptor;
 use crate::op::Op;
-use crate::submit::submit;
+use crate::submit::submit_on;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::RawFd;
+use std::sync::Arc;
 
 /// SIGINT, SIGTERM and SIGHUP (a terminal that was closed) as something a thread can wait for. SIGUSR1 and SIGUSR2,
 /// which log rotation may send, are ignored.
 pub struct StopSignals {
-    fd: RawFd,
+    descriptor: Arc<Descriptor>,
 }
 
 impl StopSignals {
@@ -37,27 +38,25 @@ impl StopSignals {
             libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut());
             libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK)
         };
-        if fd < 0 { Err(io::Error::last_os_error()) } else { Ok(Self { fd }) }
+        if fd < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // SAFETY: the descriptor is new, so nothing else owns it.
+        Ok(Self { descriptor: unsafe { Descriptor::own(fd) } })
     }
 
     /// Waits for the next one.
     pub async fn wait(&self) {
         let mut info = [0u8; size_of::<libc::signalfd_siginfo>()];
+        let fd = self.descriptor.raw();
         loop {
-            submit(Op::Readable { fd: self.fd }).await;
+            submit_on(Some(&self.descriptor), Op::Readable { fd }).await;
             // SAFETY: the buffer is as long as one siginfo.
-            let read = unsafe { libc::read(self.fd, info.as_mut_ptr().cast(), info.len()) };
+            let read = unsafe { libc::read(fd, info.as_mut_ptr().cast(), info.len()) };
             if read > 0 {
                 return;
             }
         }
-    }
-}
-
-impl Drop for StopSignals {
-    fn drop(&mut self) {
-        // SAFETY: ours alone.
-        unsafe { libc::close(self.fd) };
     }
 }
 

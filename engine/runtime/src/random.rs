@@ -8,7 +8,7 @@ use crate::thread_core::{Backend, try_with_core};
 #[must_use]
 pub fn seed() -> u64 {
     let simulated = try_with_core(|core| match &mut *core.backend.borrow_mut() {
-        Backend::Ring(_) => None,
+        Backend::Ring(_) | Backend::Epoll(_) => None,
         Backend::Simulated(twin) => Some(twin.random()),
     });
     simulated.flatten().unwrap_or_else(|| {

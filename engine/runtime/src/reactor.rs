@@ -4,8 +4,11 @@
 //! together is answered together. Completions are only recorded while reaping; the code that
 //! waits for them runs afterwards, from the task queue, never inside the reap.
 
-use crate::nanos::Nanos;
-use crate::ring::{Counters, Deadline, Ring};
+use crate::counters::{Counters, IoCounters};
+use crate::epoll::Epoll;
+use crate::io_backend::{self, IoBackend, RuntimeError};
+use crate::nanos::{Deadline, Nanos};
+use crate::ring::Ring;
 use crate::simulated::{Body, SimulatedBackend, Stopped};
 use crate::thread_core::{Backend, Core, MAIN, MeshEnd, TaskWaker, replace_core, with_core};
 use crate::watch;
@@ -17,51 +20,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use std::{fmt, io};
 
 /// What carries out the operations of a thread.
 pub enum Io {
+    /// The back end that this process has chosen; see `io_backend::choose`.
+    Host,
     /// The kernel's io_uring.
     Uring,
+    /// epoll, with worker threads for files.
+    Epoll,
     /// The simulated twin: virtual time, a disk in memory, seeded faults.
     Simulated(crate::simulated::Simulation),
 }
 
-/// Why a thread's runtime could not be made; the text says what to do.
-#[derive(Debug)]
-pub struct RuntimeError {
-    os_error: io::Error,
-}
-
-impl fmt::Display for RuntimeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let advice = match self.os_error.raw_os_error() {
-            Some(libc::ENOSYS) => {
-                "this kernel has no io_uring; Linux 6.1 or newer with CONFIG_IO_URING is needed"
-            }
-            Some(libc::EPERM | libc::EACCES) => {
-                "io_uring is forbidden here; set sysctl kernel.io_uring_disabled=0, or in a \
-                 container allow io_uring_setup, io_uring_enter and io_uring_register in its \
-                 seccomp profile (docker: --security-opt seccomp=unconfined)"
-            }
-            Some(libc::EINVAL) => {
-                "this kernel's io_uring is too old (it lacks DEFER_TASKRUN); Linux 6.1 or newer \
-                 is needed"
-            }
-            Some(libc::ENOMEM) => {
-                "too little lockable memory for a ring; raise it with `ulimit -l 65536` \
-                 (RLIMIT_MEMLOCK; systemd: LimitMEMLOCK=64M)"
-            }
-            Some(libc::EMFILE | libc::ENFILE) => {
-                "too many open files; raise the limit with `ulimit -n 65536`"
-            }
-            _ => "io_uring could not be set up",
-        };
-        write!(f, "cannot set up io_uring: {} ({advice})", self.os_error)
+impl From<IoBackend> for Io {
+    fn from(backend: IoBackend) -> Self {
+        match backend {
+            IoBackend::Uring => Self::Uring,
+            IoBackend::Epoll => Self::Epoll,
+        }
     }
 }
 
-impl std::error::Error for RuntimeError {}
+/// Checks that this process can set up a ring.
+///
+/// # Errors
+/// The cause and the remedy.
+pub fn check_uring() -> Result<(), RuntimeError> {
+    Ring::new().map(drop)
+}
 
 /// Tasks of a turn at most, and between two looks at the clock.
 const TASKS_A_TURN: usize = 4096;
@@ -96,10 +83,20 @@ impl Runtime {
     /// Makes the runtime of the calling thread.
     ///
     /// # Errors
-    /// When the kernel refuses a ring; the error's text names the remedy.
+    /// When the back end cannot be set up; the error's text names the remedy.
     pub fn new(io: Io) -> Result<Self, RuntimeError> {
         let backend = match io {
-            Io::Uring => Backend::Ring(Ring::new().map_err(|os_error| RuntimeError { os_error })?),
+            Io::Host => {
+                return match Self::new(io_backend::selected().into()) {
+                    Err(error) if io_backend::fall_back(&error) => Self::new(Io::Epoll),
+                    created => created,
+                };
+            }
+            Io::Uring => Backend::Ring(Ring::new()?),
+            Io::Epoll => {
+                let epoll = Epoll::new();
+                Backend::Epoll(epoll.map_err(|error| RuntimeError::Setup(IoBackend::Epoll, error))?)
+            }
             Io::Simulated(simulation) => Backend::Simulated(simulation.into_backend()),
         };
         Ok(Self::with_backend(backend))
@@ -244,7 +241,7 @@ impl Runtime {
     pub(crate) fn next_at(&self) -> Option<Nanos> {
         let timer = self.core.timers.borrow_mut().next_at();
         match &*self.core.backend.borrow() {
-            Backend::Ring(_) => None,
+            Backend::Ring(_) | Backend::Epoll(_) => None,
             Backend::Simulated(twin) => {
                 let timer = timer.map(|at| twin.world_time(at));
                 [timer, twin.next_event()].into_iter().flatten().min()
@@ -255,7 +252,7 @@ impl Runtime {
     /// The twin's end of a thread in a world.
     pub(crate) fn with_own_twin<T>(&self, f: impl FnOnce(&mut SimulatedBackend) -> T) -> T {
         match &mut *self.core.backend.borrow_mut() {
-            Backend::Ring(_) => unreachable!("worlds are simulated"),
+            Backend::Ring(_) | Backend::Epoll(_) => unreachable!("worlds are simulated"),
             Backend::Simulated(twin) => f(twin),
         }
     }
@@ -282,6 +279,11 @@ impl Runtime {
                 ring.reap(&mut core.slots.borrow_mut(), wake);
                 Ok(())
             }
+            Backend::Epoll(epoll) => {
+                let turned = epoll.turn(wait, until, &mut core.slots.borrow_mut(), wake);
+                turned.expect("epoll_wait works once the instance is set up");
+                Ok(())
+            }
             Backend::Simulated(twin) => {
                 twin.step(wait, next_timer, &mut core.slots.borrow_mut(), wake)
             }
@@ -297,8 +299,10 @@ impl Drop for Runtime {
         drop(tasks);
         replace_core(None);
         *self.core.mesh.borrow_mut() = None;
-        if let Backend::Ring(ring) = &mut *self.core.backend.borrow_mut() {
-            ring.drain(&mut self.core.slots.borrow_mut());
+        match &mut *self.core.backend.borrow_mut() {
+            Backend::Ring(ring) => ring.drain(&mut self.core.slots.borrow_mut()),
+            Backend::Epoll(epoll) => epoll.drain(&mut self.core.slots.borrow_mut()),
+            Backend::Simulated(_) => {}
         }
     }
 }
@@ -362,11 +366,8 @@ pub async fn all<F: Future<Output = ()>>(futures: Vec<F>) {
     .await;
 }
 
-/// What this thread's ring did so far; zeroes in the twin.
+/// What this thread's back end did so far; zeroes in the twin.
 #[must_use]
 pub fn io_counters() -> Counters {
-    with_core(|core| match &*core.backend.borrow() {
-        Backend::Ring(ring) => ring.counters.read(),
-        Backend::Simulated(_) => Counters::default(),
-    })
+    with_core(|core| core.backend.borrow().counters().map(IoCounters::read).unwrap_or_default())
 }

@@ -1,14 +1,17 @@
 //! The io_uring behind a thread; every ring system call of the project is in this file.
 #![allow(unsafe_code)]
 
-use crate::nanos::Nanos;
-use crate::op::{Op, Slot, Slots, advance_writer};
+use crate::counters::IoCounters;
+use crate::file_call::FileCall;
+use crate::io_backend::{RuntimeError, UringDenial};
+use crate::nanos::{Deadline, Nanos};
+use crate::op::{Op, Slot, SlotState, Slots, advance_writer};
 use crate::sockaddr::write_sockaddr;
+use crate::{thread, uring_denial};
 use io_uring::{EnterFlags, IoUring, cqueue, opcode, squeue, types};
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -27,129 +30,26 @@ pub(crate) struct Ring {
     /// What the kernel reads when the alarm is set.
     alarm_in: Box<types::Timespec>,
     wait_flags: EnterFlags,
-    pub(crate) counters: Arc<RingCounters>,
-}
-
-/// When a wait is to end, and how long it is until then.
-#[derive(Clone, Copy)]
-pub(crate) struct Deadline {
-    pub(crate) at: Nanos,
-    pub(crate) left_ns: u64,
-}
-
-/// What rings did since they were made.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counters {
-    /// Operations submitted.
-    pub submissions: u64,
-    /// `io_uring_enter` calls.
-    pub enters: u64,
-    /// Writes to files, each of one or more pieces.
-    pub writes: u64,
-    /// Of what these writes were asked to take.
-    pub written_bytes: u64,
-    /// Syncs of files, and writes that are synced themselves.
-    pub syncs: u64,
-    /// Writes whose pieces the kernel took only in part.
-    pub short_writes: u64,
-}
-
-/// One ring's counters: its thread writes them, everyone may read them.
-#[derive(Default)]
-pub(crate) struct RingCounters {
-    submissions: Counter,
-    enters: Counter,
-    writes: Counter,
-    written_bytes: Counter,
-    syncs: Counter,
-    pub(crate) short_writes: Counter,
-    /// Of the ring that was made next in this process.
-    next: OnceLock<Arc<Self>>,
-}
-
-#[derive(Default)]
-pub(crate) struct Counter(AtomicU64);
-
-impl Counter {
-    /// By the one thread that writes it: a load and a store, no locked instruction.
-    pub(crate) fn add(&self, more: u64) {
-        self.0.store(self.0.load(Ordering::Relaxed) + more, Ordering::Relaxed);
-    }
-
-    fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// The counters of every ring there is and was, one behind the other: a thread's end takes nothing back.
-static FIRST_RING: OnceLock<Arc<RingCounters>> = OnceLock::new();
-
-impl RingCounters {
-    fn registered() -> Arc<Self> {
-        let counters = Arc::new(Self::default());
-        let mut place = &FIRST_RING;
-        while place.set(Arc::clone(&counters)).is_err() {
-            place = &place.get().expect("set by another thread").next;
-        }
-        counters
-    }
-
-    pub(crate) fn read(&self) -> Counters {
-        Counters {
-            submissions: self.submissions.get(),
-            enters: self.enters.get(),
-            writes: self.writes.get(),
-            written_bytes: self.written_bytes.get(),
-            syncs: self.syncs.get(),
-            short_writes: self.short_writes.get(),
-        }
-    }
-
-    fn count(&self, op: &Op) {
-        self.submissions.add(1);
-        match op {
-            Op::Write { pieces, dsync, .. } => {
-                self.writes.add(1);
-                self.written_bytes.add(pieces.iter().map(|piece| piece.len() as u64).sum());
-                self.syncs.add(u64::from(*dsync));
-            }
-            Op::Sync { .. } => self.syncs.add(1),
-            _ => {}
-        }
-    }
-}
-
-/// What all rings of this process did so far.
-#[must_use]
-pub fn process_io_counters() -> Counters {
-    let mut sum = Counters::default();
-    let mut place = &FIRST_RING;
-    while let Some(ring) = place.get() {
-        place = &ring.next;
-        let one = ring.read();
-        sum.submissions += one.submissions;
-        sum.enters += one.enters;
-        sum.writes += one.writes;
-        sum.written_bytes += one.written_bytes;
-        sum.syncs += one.syncs;
-        sum.short_writes += one.short_writes;
-    }
-    sum
+    pub(crate) counters: Arc<IoCounters>,
 }
 
 impl Ring {
-    pub(crate) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> Result<Self, RuntimeError> {
+        if uring_denial::filter_breaks_rings() {
+            return Err(RuntimeError::UringDenied(UringDenial::Seccomp));
+        }
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_coop_taskrun()
             .setup_defer_taskrun()
             .setup_taskrun_flag()
             .setup_cqsize(ENTRIES * 16)
-            .build(ENTRIES)?;
+            .build(ENTRIES)
+            .map_err(RuntimeError::of_ring)?;
         let mut wait_flags = EnterFlags::GETEVENTS;
         // Else a core that waits for clients is shown as one that waits for a disk. From Linux 6.15 on.
         wait_flags.set(EnterFlags::NO_IOWAIT, ring.params().is_feature_no_iowait());
-        let counters = RingCounters::registered();
+        let counters = IoCounters::registered();
         Ok(Self { ring, alarm: None, alarm_in: Box::default(), wait_flags, counters })
     }
 
@@ -254,8 +154,12 @@ impl Ring {
                 // It is about to ring; should it not be, the next wait tries again.
                 ALARM_NOT_MOVED => self.alarm = self.alarm.map(|_| Nanos(u64::MAX)),
                 index => {
-                    advance_writer(slots.get(index as u32), entry.result());
-                    wake.extend(slots.complete(index as u32, entry.result()));
+                    let (slot, mut result) = (slots.get(index as u32), entry.result());
+                    if result == -libc::ECANCELED {
+                        result = run_without_worker(slot).unwrap_or(result);
+                    }
+                    advance_writer(slot, result);
+                    wake.extend(slots.complete(index as u32, result));
                 }
             }
         }
@@ -275,6 +179,25 @@ impl Ring {
         slots.leak();
     }
 }
+
+/// The kernel cancels a file operation when it cannot start a worker thread for it, as under
+/// `ulimit -u` or `pids.max`. That is no disk failure, so this thread performs the operation.
+#[cold]
+fn run_without_worker(slot: &mut Slot) -> Option<i32> {
+    // The file of an orphaned operation may be closed by now.
+    let call = (slot.state == SlotState::InFlight).then(|| FileCall::of(slot))??;
+    thread::report_shortage();
+    // SAFETY: the slot is in flight, and the future that waits for it borrows the open file.
+    Some(unsafe { call.run() })
+}
+
+/// Whether rings can truncate files. This is probed rather than tried, because an operation that
+/// the kernel does not know ends the submission of those behind it.
+pub(crate) static RINGS_TRUNCATE: LazyLock<bool> = LazyLock::new(|| {
+    let mut probe = io_uring::Probe::new();
+    let asked = IoUring::new(1).and_then(|ring| ring.submitter().register_probe(&mut probe));
+    asked.is_ok() && probe.is_supported(opcode::Ftruncate::CODE)
+});
 
 /// What the kernel is to do.
 /// Long: one match of all operations.

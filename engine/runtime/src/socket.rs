@@ -5,20 +5,24 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::SharedBytes;
+use crate::descriptor::Descriptor;
 use crate::op::{Op, result_of};
 use crate::receive_buffer::ReceiveBuffer;
 use crate::sockaddr::write_sockaddr;
-use crate::submit::{cancel, submit};
+use crate::submit::{Submitted, cancel, submit_on};
 use crate::thread_core::with_twin;
 use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::RawFd;
+use std::sync::Arc;
 
 /// A connected TCP socket. Dropping it ends what is in flight on it and closes it.
 pub struct Socket {
     fd: RawFd,
     is_simulated: bool,
+    /// Closes a real socket once no operation uses it.
+    descriptor: Option<Arc<Descriptor>>,
     /// The operation that receives.
     receiving: Cell<Option<u32>>,
     receives: Cell<u64>,
@@ -31,6 +35,8 @@ pub struct Socket {
 pub struct Listener {
     fd: RawFd,
     is_simulated: bool,
+    /// Closes a real socket once no operation uses it.
+    descriptor: Option<Arc<Descriptor>>,
 }
 
 /// The number of an operation is another one's once it is over, also for a receive that is dropped.
@@ -56,9 +62,12 @@ impl Listener {
     /// As bind(2) and listen(2).
     pub fn bind(address: SocketAddr, share: bool) -> io::Result<Self> {
         if let Some(bound) = with_twin(|twin| twin.bind(address, share)) {
-            return bound.map(|fd| Self { fd, is_simulated: true });
+            return bound.map(|fd| Self { fd, is_simulated: true, descriptor: None });
         }
-        let listener = Self { fd: new_socket(address)?, is_simulated: false };
+        let fd = new_socket(address)?;
+        // SAFETY: the descriptor is new, so nothing else owns it.
+        let descriptor = Some(unsafe { Descriptor::own(fd) });
+        let listener = Self { fd, is_simulated: false, descriptor };
         set_option(listener.fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
         if share {
             set_option(listener.fd, libc::SOL_SOCKET, libc::SO_REUSEPORT, 1)?;
@@ -97,7 +106,7 @@ impl Listener {
     /// # Errors
     /// As accept(2); `InvalidInput` after `shutdown`.
     pub async fn accept(&self) -> io::Result<Socket> {
-        let (result, _) = submit(Op::Accept { fd: self.fd }).await;
+        let (result, _) = submit_on(self.descriptor.as_ref(), Op::Accept { fd: self.fd }).await;
         let socket = Socket::new(result_of(result)? as RawFd, self.is_simulated);
         if !self.is_simulated {
             set_option(socket.fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
@@ -124,16 +133,21 @@ impl Drop for Listener {
             return;
         }
         self.shutdown();
-        // SAFETY: ours alone.
-        unsafe { libc::close(self.fd) };
     }
 }
 
 impl Socket {
+    fn submit(&self, op: Op) -> Submitted {
+        submit_on(self.descriptor.as_ref(), op)
+    }
+
+    /// Takes ownership of a descriptor that socket(2) or accept(2) has just returned.
     fn new(fd: RawFd, is_simulated: bool) -> Self {
         Self {
             fd,
             is_simulated,
+            // SAFETY: the descriptor is new, so nothing else owns it.
+            descriptor: (!is_simulated).then(|| unsafe { Descriptor::own(fd) }),
             receiving: Cell::new(None),
             receives: Cell::new(0),
             sends: Cell::new(0),
@@ -153,7 +167,7 @@ impl Socket {
         if !socket.is_simulated {
             set_option(socket.fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
         }
-        let (result, _) = submit(Op::Connect { fd: socket.fd, address }).await;
+        let (result, _) = socket.submit(Op::Connect { fd: socket.fd, address }).await;
         result_of(result)?;
         Ok(socket)
     }
@@ -169,7 +183,7 @@ impl Socket {
         frame_bytes: usize,
     ) -> io::Result<usize> {
         let len_max = buffer.receive_max(frame_bytes);
-        let receive = submit(Op::Receive { fd: self.fd, into: buffer.lend(), len_max });
+        let receive = self.submit(Op::Receive { fd: self.fd, into: buffer.lend(), len_max });
         self.receiving.set(receive.index());
         let receiving = Receiving(&self.receiving);
         let (result, op) = receive.await;
@@ -227,7 +241,7 @@ impl Socket {
 
     /// Waits until there is something to receive, the end included, without memory to receive it in.
     pub async fn until_readable(&self) {
-        submit(Op::Readable { fd: self.fd }).await;
+        self.submit(Op::Readable { fd: self.fd }).await;
     }
 
     /// Sends all `pieces` in order; the vector comes back empty for reuse.
@@ -242,7 +256,7 @@ impl Socket {
             let taken = std::mem::take(pieces);
             self.sends.set(self.sends.get() + 1);
             self.is_sending.set(true);
-            let (result, op) = submit(Op::Send { fd: self.fd, pieces: taken }).await;
+            let (result, op) = self.submit(Op::Send { fd: self.fd, pieces: taken }).await;
             self.is_sending.set(false);
             let Op::Send { pieces: returned, .. } = op else { unreachable!("the op comes back") };
             *pieces = returned;
@@ -298,8 +312,6 @@ impl Drop for Socket {
             return;
         }
         self.shutdown();
-        // SAFETY: ours alone; operations in flight hold their own reference in the kernel.
-        unsafe { libc::close(self.fd) };
     }
 }
 

@@ -1,9 +1,11 @@
 //! Futures of operations: dropping one only orphans its slot (see `op`).
 
+use crate::descriptor::Descriptor;
 use crate::op::{Op, SlotState};
 use crate::thread_core::{Backend, try_with_core, with_core};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// A submitted operation; resolves to the kernel's result and the operation with its buffers.
@@ -11,8 +13,14 @@ pub(crate) struct Submitted {
     index: Option<u32>,
 }
 
+/// Submits an operation on a path.
 pub(crate) fn submit(op: Op) -> Submitted {
-    Submitted { index: Some(with_core(|core| core.submit(op))) }
+    submit_on(None, op)
+}
+
+/// Submits an operation on a file or a socket. Simulated ones have no descriptor.
+pub(crate) fn submit_on(descriptor: Option<&Arc<Descriptor>>, op: Op) -> Submitted {
+    Submitted { index: Some(with_core(|core| core.submit(descriptor, op))) }
 }
 
 impl Submitted {
@@ -31,6 +39,7 @@ pub(crate) fn cancel(index: u32) {
         if slot.state == SlotState::InFlight {
             match &mut *core.backend.borrow_mut() {
                 Backend::Ring(ring) => ring.cancel(index),
+                Backend::Epoll(epoll) => epoll.cancel(index, slot),
                 Backend::Simulated(twin) => twin.cancel(index, &slot.op),
             }
         }
@@ -73,10 +82,12 @@ impl Drop for Submitted {
                 SlotState::InFlight => {
                     slot.state = SlotState::Orphaned;
                     slot.waker = None;
-                    // Until it is submitted the kernel knows only a descriptor's number, and the
-                    // owner may close it next: another thread's accept could then get the number.
-                    if let Backend::Ring(ring) = &mut *core.backend.borrow_mut() {
-                        ring.submit_all();
+                    match &mut *core.backend.borrow_mut() {
+                        // Until it is submitted the kernel knows only a descriptor's number, and the
+                        // owner may close it next: another thread's accept could then get the number.
+                        Backend::Ring(ring) => ring.submit_all(),
+                        Backend::Epoll(epoll) => epoll.on_orphaned(index, &mut slots),
+                        Backend::Simulated(_) => {}
                     }
                 }
                 SlotState::Done(_) => drop(slots.release(index)),

@@ -4,23 +4,48 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+/// What the operator can do when no thread can be started.
+pub const THREAD_LIMIT_REMEDY: &str = "raise the limit on threads (`ulimit -u`, Docker's \
+                                       --pids-limit, systemd's TasksMax)";
+
+/// The CPUs that the process was allowed before it pinned its first thread.
+static UNPINNED: OnceLock<Vec<usize>> = OnceLock::new();
+static ON_SHORTAGE: OnceLock<fn()> = OnceLock::new();
+
 /// Starts a thread with this name. Pinning to `cpu` is best effort: a container may forbid it.
+/// Without a `cpu` the thread may use all CPUs of the process, also if the calling thread is pinned.
 ///
 /// # Errors
-/// When the system has no room for another thread.
+/// A limit on threads or memory is reached. The text names the remedy.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     cpu: Option<usize>,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(move || {
-        if let Some(cpu) = cpu {
-            pin_current(cpu);
+    let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        match cpu {
+            Some(cpu) => pin_current(cpu),
+            None => UNPINNED.get().into_iter().for_each(|cpus| set_affinity(cpus)),
         }
         body()
-    })
+    });
+    spawned.map_err(|error| io::Error::new(error.kind(), format!("{error}; {THREAD_LIMIT_REMEDY}")))
+}
+
+/// Registers a function that is called once, when a file operation first gets no worker thread.
+pub fn on_shortage(report: fn()) {
+    let _ = ON_SHORTAGE.set(report);
+}
+
+pub(crate) fn report_shortage() {
+    static REPORTED: AtomicBool = AtomicBool::new(false);
+    if let Some(report) = ON_SHORTAGE.get().filter(|_| !REPORTED.swap(true, Ordering::Relaxed)) {
+        report();
+    }
 }
 
 /// Blocks this thread: for the end of a program, where no loop runs any more.
@@ -32,6 +57,31 @@ pub fn pause(duration: std::time::Duration) {
 /// CPUs this process may run on, in order.
 #[must_use]
 pub fn cpus() -> Vec<usize> {
+    UNPINNED.get().cloned().unwrap_or_else(affinity)
+}
+
+/// The number of CPUs that the machine has online, whichever of them this process may use.
+#[must_use]
+pub fn online_cpus() -> Option<usize> {
+    let count = |range: &str| match range.split_once('-') {
+        Some((first, last)) => {
+            last.parse::<usize>().ok()?.checked_sub(first.parse().ok()?).map(|n| n + 1)
+        }
+        None => Some(1),
+    };
+    read(Path::new("/sys/devices/system/cpu/online"))?.trim().split(',').map(count).sum()
+}
+
+/// The physical memory of the machine in bytes.
+#[must_use]
+pub fn machine_memory() -> Option<usize> {
+    let info = read(Path::new("/proc/meminfo"))?;
+    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.trim().strip_suffix(" kB")?.parse::<usize>().ok()?.checked_mul(1024)
+}
+
+/// The CPUs that the calling thread may run on.
+fn affinity() -> Vec<usize> {
     // SAFETY: plain C structure; all zeroes is valid.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
     // SAFETY: `set` is valid and its size is given.
@@ -106,15 +156,19 @@ fn quota_of(text: &str) -> Option<usize> {
 
 /// Pins the calling thread, best effort.
 pub fn pin_current(cpu: usize) {
+    UNPINNED.get_or_init(affinity);
+    set_affinity(&[cpu]);
+}
+
+fn set_affinity(cpus: &[usize]) {
     // SAFETY: plain C structure; all zeroes is valid.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    if cpu < libc::CPU_SETSIZE as usize {
-        // SAFETY: the index is below CPU_SETSIZE; the call only reads `set`.
-        unsafe {
-            libc::CPU_SET(cpu, &mut set);
-            libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
-        }
+    for cpu in cpus.iter().filter(|cpu| **cpu < libc::CPU_SETSIZE as usize) {
+        // SAFETY: the index is below CPU_SETSIZE.
+        unsafe { libc::CPU_SET(*cpu, &mut set) };
     }
+    // SAFETY: the call only reads `set`, whose size is given. It refuses an empty set.
+    unsafe { libc::sched_setaffinity(0, size_of_val(&set), &raw const set) };
 }
 
 #[cfg(test)]
@@ -150,6 +204,15 @@ mod tests {
             ("cpu/cpu.cfs_period_us", "100"),
         ];
         assert_eq!(limits(groups, &[none, top].concat()), (Some(2), Some(700)));
+    }
+
+    #[test]
+    fn a_thread_does_not_inherit_the_pinning_of_the_thread_that_starts_it() {
+        let all = cpus();
+        let pinned = spawn("pinned", Some(all[0]), || {
+            (affinity(), spawn("worker", None, affinity).unwrap().join().unwrap())
+        });
+        assert_eq!(pinned.unwrap().join().unwrap(), (vec![all[0]], all));
     }
 
     #[test]

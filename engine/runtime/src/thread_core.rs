@@ -1,5 +1,8 @@
 //! What a thread has: its tasks, its operations in flight, its deadlines, and what carries them out.
 
+use crate::counters::IoCounters;
+use crate::descriptor::Descriptor;
+use crate::epoll::Epoll;
 use crate::op::{Op, Slots};
 use crate::ring::Ring;
 use crate::simulated::SimulatedBackend;
@@ -25,7 +28,19 @@ pub(crate) trait MeshEnd {
 
 pub(crate) enum Backend {
     Ring(Ring),
+    Epoll(Epoll),
     Simulated(SimulatedBackend),
+}
+
+impl Backend {
+    /// The counters of a real back end.
+    pub(crate) fn counters(&self) -> Option<&IoCounters> {
+        match self {
+            Self::Ring(ring) => Some(&ring.counters),
+            Self::Epoll(epoll) => Some(&epoll.counters),
+            Self::Simulated(_) => None,
+        }
+    }
 }
 
 pub(crate) struct Core {
@@ -89,11 +104,12 @@ pub(crate) fn try_with_core<T>(f: impl FnOnce(&Core) -> T) -> Option<T> {
 }
 
 impl Core {
-    pub(crate) fn submit(&self, op: Op) -> u32 {
+    pub(crate) fn submit(&self, descriptor: Option<&Arc<Descriptor>>, op: Op) -> u32 {
         let mut slots = self.slots.borrow_mut();
         let index = slots.insert(op);
         match &mut *self.backend.borrow_mut() {
             Backend::Ring(ring) => ring.push(index, slots.get(index)),
+            Backend::Epoll(epoll) => epoll.push(index, slots.get(index), descriptor),
             Backend::Simulated(twin) => twin.push(index, slots.get(index)),
         }
         index
@@ -136,10 +152,10 @@ pub(crate) fn replace_core(core: Option<Rc<Core>>) -> Option<Rc<Core>> {
     CORE.with(|current| current.replace(core))
 }
 
-/// The twin, if this thread runs in one; `None` on the ring and outside of any runtime.
+/// The twin, if this thread runs in one; `None` on a real back end and outside of any runtime.
 pub(crate) fn with_twin<T>(f: impl FnOnce(&mut SimulatedBackend) -> T) -> Option<T> {
     try_with_core(|core| match &mut *core.backend.borrow_mut() {
-        Backend::Ring(_) => None,
+        Backend::Ring(_) | Backend::Epoll(_) => None,
         Backend::Simulated(twin) => Some(f(twin)),
     })
     .flatten()

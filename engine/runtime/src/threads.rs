@@ -1,12 +1,13 @@
 //! Threads with a runtime of their own; in a world, threads of the same machine.
 
+use crate::io_backend::{self, IoBackend, RuntimeError};
 use crate::reactor::{Io, Runtime};
-use crate::simulated::{Birth, CoreId, Shared};
+use crate::simulated::{Birth, Body, CoreId, Shared};
 use crate::thread_core::with_twin;
 use crate::{thread, timer};
 use std::future::Future;
-use std::io;
 use std::rc::Rc;
+use std::sync::mpsc::{Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -18,31 +19,97 @@ enum Kind {
     Simulated(Rc<Shared>, CoreId),
 }
 
-/// Starts a thread that makes a future and runs it to its end.
-///
-/// # Errors
-/// When the system has no room for another thread.
-///
-/// # Panics
-/// The new thread, if the kernel has no ring for it.
-pub fn start<F: Future<Output = ()> + 'static>(
-    name: &str,
-    cpu: Option<usize>,
-    make: impl FnOnce() -> F + Send + 'static,
-) -> io::Result<RunningThread> {
-    let place = with_twin(|twin| twin.place().cloned()).flatten();
-    let Some(place) = place else {
-        let run = move || {
-            let runtime =
-                Runtime::new(Io::Uring).expect("the thread that starts this one has a ring");
-            runtime.block_on(make()).expect("only the twin stops");
+/// What a reserved thread is given: the CPU to pin it to, and a function that makes its future.
+type Work = (Option<usize>, Box<dyn FnOnce() -> Body + Send>);
+
+/// A thread that has its runtime and waits for its work.
+struct Reserved {
+    name: String,
+    work: Sender<Work>,
+    thread: JoinHandle<()>,
+}
+
+impl Reserved {
+    fn start(name: &str, backend: IoBackend) -> Result<Self, RuntimeError> {
+        let ((work, given), (report, reported)) = (channel::<Work>(), channel());
+        let run = move || match Runtime::new(backend.into()) {
+            Ok(runtime) => {
+                let _ = report.send(Ok(()));
+                let Ok((cpu, make)) = given.recv() else { return };
+                cpu.into_iter().for_each(thread::pin_current);
+                runtime.block_on(make()).expect("only the twin stops");
+            }
+            Err(error) => drop(report.send(Err(error))),
         };
-        return thread::spawn(name, cpu, run).map(|thread| RunningThread(Kind::Real(thread)));
-    };
-    let core = place.shared.next_core();
-    let birth = Birth { machine: place.machine, core, make: Box::new(move || Box::pin(make())) };
-    place.shared.births.borrow_mut().push(birth);
-    Ok(RunningThread(Kind::Simulated(place.shared, core)))
+        let thread = thread::spawn(name, None, run);
+        let thread = thread.map_err(|error| RuntimeError::Thread(name.to_owned(), error))?;
+        reported.recv().expect("the thread reports before it ends")?;
+        Ok(Self { name: name.to_owned(), work, thread })
+    }
+}
+
+/// The threads that a program will need, started in advance with their runtimes.
+///
+/// A program that reserves its threads first learns of a limit on threads, open files or locked
+/// memory before it has changed anything, and all of its threads get the same back end.
+#[derive(Default)]
+pub struct Threads(Vec<Reserved>);
+
+impl Threads {
+    /// Creates the calling thread's runtime and one thread for each name. If one of them gets no
+    /// ring and the process's choice is `Auto`, all of them use epoll.
+    ///
+    /// # Errors
+    /// A thread or a runtime could not be created.
+    pub fn reserve(names: &[String]) -> Result<(Runtime, Self), RuntimeError> {
+        let runtime = Runtime::new(Io::Host)?;
+        let mut threads = Self::default();
+        for name in names {
+            match Reserved::start(name, io_backend::selected()) {
+                Ok(reserved) => threads.0.push(reserved),
+                Err(error) if io_backend::fall_back(&error) => {
+                    drop((runtime, threads));
+                    return Self::reserve(names);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((runtime, threads))
+    }
+
+    /// Runs the future that `make` returns on the thread reserved as `name`, or else on a new one.
+    ///
+    /// # Errors
+    /// The thread was not reserved and could not be created.
+    pub fn start<F: Future<Output = ()> + 'static>(
+        &mut self,
+        name: &str,
+        cpu: Option<usize>,
+        make: impl FnOnce() -> F + Send + 'static,
+    ) -> Result<RunningThread, RuntimeError> {
+        let make = Box::new(move || -> Body { Box::pin(make()) });
+        let place = with_twin(|twin| twin.place().cloned()).flatten();
+        let Some(place) = place else {
+            let reserved = match self.0.iter().position(|reserved| reserved.name == name) {
+                Some(at) => self.0.swap_remove(at),
+                None => Reserved::start(name, io_backend::selected())?,
+            };
+            assert!(reserved.work.send((cpu, make)).is_ok(), "a reserved thread waits for work");
+            return Ok(RunningThread(Kind::Real(reserved.thread)));
+        };
+        let core = place.shared.next_core();
+        place.shared.births.borrow_mut().push(Birth { machine: place.machine, core, make });
+        Ok(RunningThread(Kind::Simulated(place.shared, core)))
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        for Reserved { work, thread, .. } in self.0.drain(..) {
+            drop(work);
+            let _ = thread.join();
+        }
+    }
 }
 
 impl RunningThread {

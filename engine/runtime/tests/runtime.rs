@@ -4,7 +4,7 @@ use runtime::file::{File, OpenOptions};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::simulated::{Disk, Simulation};
 use runtime::socket::{Listener, Socket};
-use runtime::{Io, Runtime, Stopped, clock, fs, mailbox, spawn, timer};
+use runtime::{Io, Runtime, Stopped, clock, fs, io_backend, mailbox, spawn, timer};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const RW: OpenOptions = OpenOptions { create: true, write: true, direct: true };
 
 fn ring() -> Runtime {
-    Runtime::new(Io::Uring).expect("this machine has io_uring")
+    Runtime::new(Io::Host).unwrap()
 }
 
 #[test]
@@ -246,7 +246,9 @@ fn dropping_a_pending_receive_keeps_its_memory_until_the_kernel_is_done() {
                 // It must reach the kernel before its socket's number can belong to another.
                 let before = runtime::io_counters().enters;
                 drop(receive);
-                assert!(runtime::io_counters().enters > before, "submitted when dropped");
+                let is_submitted = runtime::io_counters().enters > before;
+                let is_on_ring = io_backend::selected() == io_backend::IoBackend::Uring;
+                assert_eq!(is_submitted, is_on_ring, "submitted when dropped, or cancelled");
             }
             peer.send(&mut vec![SharedBytes::copy_of(&[9; 4096])]).await.unwrap();
             timer::sleep(Duration::from_millis(5)).await;

@@ -52,6 +52,7 @@ impl Follower {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             cpus: Vec::new(),
+            threads: runtime::threads::Threads::default(),
             memory_dir: None,
             on_no_directory: Arc::new(|| panic!("no disk fails")),
         };

@@ -294,6 +294,7 @@ impl Run {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             cpus: Vec::new(),
+            threads: runtime::threads::Threads::default(),
             memory_dir: self.random.one_in(2).then(|| "/memory".into()),
             on_no_directory: Arc::new(move || assert!(disks_fail, "no disk fails")),
         };

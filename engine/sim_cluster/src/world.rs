@@ -147,6 +147,7 @@ impl Run {
             shards,
             open_files: 4096,
             cpus: Vec::new(),
+            threads: runtime::threads::Threads::default(),
             memory_dir: self.random.one_in(2).then(|| "/memory".into()),
             on_no_directory: Arc::new(move || no_directory.store(true, Ordering::SeqCst)),
         };

@@ -524,7 +524,7 @@ fn compaction_gives_everything_else_its_turns() {
         assert!(compacted.bytes_before > read / 2, "{} of {read}", compacted.bytes_before);
         assert!(slices.get() > 20 && longest.get() <= 2, "{} of {}", longest.get(), slices.get());
     };
-    Runtime::new(Io::Uring).unwrap().block_on(body).unwrap();
+    Runtime::new(Io::Host).unwrap().block_on(body).unwrap();
 }
 
 #[test]

@@ -30,8 +30,8 @@ fn complain(what: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "weir: {what}");
 }
 
-fn on_ring<T>(body: impl Future<Output = T>) -> Option<T> {
-    match Runtime::new(Io::Uring) {
+fn on_runtime<T>(body: impl Future<Output = T>) -> Option<T> {
+    match Runtime::new(Io::Epoll) {
         Ok(runtime) => Some(runtime.block_on(body).expect("only the twin stops")),
         Err(error) => {
             complain(error);
@@ -42,7 +42,7 @@ fn on_ring<T>(body: impl Future<Output = T>) -> Option<T> {
 
 /// Prints files in words.
 pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
-    let inspected = on_ring(async {
+    let inspected = on_runtime(async {
         let mut worst = 0;
         for file in files {
             if file.is_dir() {
@@ -75,7 +75,7 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
 
 /// Looks for damage, and cuts it off if told to.
 pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>) -> ExitCode {
-    let repaired = on_ring(async {
+    let repaired = on_runtime(async {
         let paths: Vec<&Path> = dirs.iter().map(PathBuf::as_path).collect();
         let names = names_of(&paths).await?;
         let mut left = false;
@@ -101,7 +101,7 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>
 
 /// Tells what one controller knows where the others are gone; has it decide alone if told to.
 pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
-    let done = on_ring(async {
+    let done = on_runtime(async {
         let survivor = Survivor::open(dir).await?;
         let (node_id, (epoch, offset)) = (survivor.node_id(), survivor.end());
         say!(

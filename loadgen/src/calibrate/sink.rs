@@ -48,7 +48,9 @@ pub(crate) fn serve_if_asked() -> Option<ExitCode> {
         }
         _ => None,
     };
-    let ran = Runtime::new(Io::Uring).map(|runtime| runtime.block_on(accept(partitions, stall)));
+    let choice = crate::options::io::from_environment().unwrap_or_default();
+    runtime::io_backend::choose(choice.unwrap_or_default());
+    let ran = Runtime::new(Io::Host).map(|runtime| runtime.block_on(accept(partitions, stall)));
     Some(if ran.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct RunResult {
     pub(crate) format_version: u32,
     /// Of loadgen.
     pub(crate) version: String,
-    /// Of the checkout that loadgen was built in, where it still stands there; "+" for changes.
+    /// The commit that loadgen was built from; "+" if it runs in a checkout of it that has changes.
     pub(crate) commit: Option<String>,
     pub(crate) command: Vec<String>,
     /// Every option, by its flag's name. Together with the seed they repeat the run.
@@ -92,6 +92,9 @@ pub(crate) struct ClusterFound {
     pub(crate) software: String,
     /// The features in force, with their levels.
     pub(crate) features: BTreeMap<String, i16>,
+    /// The I/O back end of the broker, if it is Weir and its metrics could be read.
+    #[serde(default)]
+    pub(crate) io: Option<String>,
 }
 
 /// Transactions of all producers, warm-up included.
@@ -149,6 +152,12 @@ pub(crate) struct Environment {
     pub(crate) load_before: f64,
     /// Share of CPU time that the hypervisor kept during the run.
     pub(crate) stolen_share: f64,
+    /// The I/O back end of loadgen's producers and consumers: "io_uring" or "epoll".
+    #[serde(default)]
+    pub(crate) io: Option<String>,
+    /// Why `--io auto` fell back to epoll, if it did.
+    #[serde(default)]
+    pub(crate) io_fallback: Option<String>,
 }
 
 /// Records and bytes of the measured time.

@@ -7,12 +7,14 @@ use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
 use crate::load::{Rate, Warmup, number, seconds};
+use crate::options::io;
 use crate::report::words::thousands;
 use crate::run::faults::{self, Fault};
 use crate::work::channel::Secret;
 use clap::{Args as ClapArgs, ValueEnum};
 use client::{CommandConfig, Settings};
 use model::Compression;
+use runtime::io_backend::IoChoice;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +75,11 @@ pub(crate) struct Args {
     /// Setting of the embedded broker, as `weir serve --help` lists them
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Cluster")]
     pub(crate) broker_config: Vec<String>,
+    /// I/O back end of loadgen and of the embedded broker. auto uses io_uring and falls back to
+    /// epoll where io_uring is denied [default: auto]
+    #[arg(long, alias = "weir.io", env = io::VARIABLE, value_name = "auto|uring|epoll", help_heading = "Cluster")]
+    #[serde(serialize_with = "io::serialize")]
+    pub(crate) io: Option<IoChoice>,
     /// Name in requests
     #[arg(long, default_value = "loadgen", help_heading = "Cluster")]
     pub(crate) client_id: String,

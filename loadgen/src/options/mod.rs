@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod cli;
 pub(crate) mod flags;
+pub(crate) mod io;
 pub(crate) mod kafka_perf;
 pub(crate) mod omb;
 pub(crate) mod scenario;

@@ -1,6 +1,6 @@
 //! Markdown, for pull requests.
 
-use super::text::{load_line, trouble_lines};
+use super::text::{io_backends, load_line, trouble_lines};
 use super::words::{figure, thousands};
 use crate::judge::result::RunResult;
 use std::fmt::Write as _;
@@ -73,12 +73,13 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
         vec![
             "machine".to_owned(),
             format!(
-                "{} cores {} ({}), kernel {}, {}",
+                "{} cores {} ({}), kernel {}, {}{}",
                 result.environment.cores,
                 result.environment.cpu,
                 result.environment.machine,
                 result.environment.kernel,
-                result.environment.file_system.split(' ').next().unwrap_or_default()
+                result.environment.file_system.split(' ').next().unwrap_or_default(),
+                io_backends(result).map(|io| format!("; I/O: {io}")).unwrap_or_default()
             ),
         ],
     ]

@@ -59,6 +59,13 @@ pub(crate) fn cluster_line(result: &RunResult) -> String {
     )
 }
 
+/// The I/O back ends of loadgen and of the broker, as far as the result names them.
+pub(crate) fn io_backends(result: &RunResult) -> Option<String> {
+    let own = result.environment.io.as_ref()?;
+    let broker = result.cluster.io.as_ref().map(|io| format!(", broker {io}")).unwrap_or_default();
+    Some(format!("loadgen {own}{broker}"))
+}
+
 /// What few loads have: their line is the longer for it.
 fn special(result: &RunResult) -> String {
     let asked = |name: &str| {
@@ -146,6 +153,7 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
     if !result.cluster.software.is_empty() {
         line(cluster_line(result));
     }
+    io_backends(result).into_iter().for_each(|backends| line(format!("I/O back end: {backends}")));
     line(load_line(result));
     let warmup = match result.option("warmup").as_str() {
         // The series begins with it.

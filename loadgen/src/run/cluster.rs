@@ -1,7 +1,10 @@
 //! Which cluster is under load: its id, its brokers, and what software it says it is.
 
 use crate::judge::result::ClusterFound;
-use client::Connection;
+use crate::run::target::Target;
+use client::{Connection, http_get};
+use runtime::{clock, timer};
+use std::time::Duration;
 use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -28,7 +31,7 @@ const RELEASES: [(i16, &str); 15] = [
 ];
 
 /// Asks; what is not told stays open.
-pub(super) async fn look(connection: &mut Connection, embedded: bool) -> ClusterFound {
+pub(super) async fn look(connection: &mut Connection, target: &Target) -> ClusterFound {
     let described =
         connection.ask::<_, DescribeClusterResponse>(&DescribeClusterRequest::default()).await;
     let described = described.ok().filter(|answer| answer.error_code == 0);
@@ -39,7 +42,7 @@ pub(super) async fn look(connection: &mut Connection, embedded: bool) -> Cluster
     let versions = connection.ask::<_, ApiVersionsResponse>(&asked).await.ok();
     let features = versions.map(|answer| answer.features).unwrap_or_default();
     let software = match features.iter().find(|feature| feature.name == METADATA) {
-        _ if embedded => format!("Weir {}", env!("CARGO_PKG_VERSION")),
+        _ if target.is_embedded() => format!("Weir {}", env!("CARGO_PKG_VERSION")),
         Some(feature) => format!("Kafka {}", release_of(feature.level)),
         None => "not told".to_owned(),
     };
@@ -47,8 +50,18 @@ pub(super) async fn look(connection: &mut Connection, embedded: bool) -> Cluster
         cluster_id: described.as_ref().map(|answer| answer.cluster_id.clone()),
         brokers: described.map_or(0, |answer| answer.brokers.len()),
         software,
+        io: broker_io(target.metrics()).await,
         features: features.into_iter().map(|feature| (feature.name, feature.level)).collect(),
     }
+}
+
+/// The label `io` of `weir_build_info` at a metrics address.
+async fn broker_io(metrics: Option<String>) -> Option<String> {
+    let until = Some(clock::now() + Duration::from_secs(3));
+    let page = timer::before(until, http_get(&metrics?, "/metrics")).await?.ok()?;
+    let line = page.lines().find(|line| line.starts_with("weir_build_info{"))?;
+    let value = line.split_once(",io=\"")?.1.split_once('"')?.0;
+    value.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_').then(|| value.to_owned())
 }
 
 fn release_of(level: i16) -> String {

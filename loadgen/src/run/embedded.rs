@@ -49,7 +49,7 @@ pub(crate) struct EmbeddedCluster {
     brokers: Vec<Broker>,
     path: PathBuf,
     /// Set if its data go with it.
-    temporary: Option<TemporaryDir>,
+    temporary: Option<TemporaryData>,
     /// By which its brokers reach each other, if they are to be cut.
     links: Option<Links>,
 }
@@ -79,6 +79,29 @@ struct Broker {
 
 fn cannot(why: impl std::fmt::Display) -> Failure {
     Failure::unreachable(format!("cannot start the embedded broker: {why}"))
+}
+
+/// Removes the shared-memory tail cache that a killed broker with this log directory has left.
+fn remove_left_memory(dir: &Path) {
+    // The broker notes in this file where it keeps the cache.
+    let Ok(memory_dir) = std::fs::read_to_string(dir.join("memory")) else { return };
+    let left = LeftMemory::find(Path::new(&memory_dir), dir).into_iter();
+    left.filter(|memory| memory.is_of(dir)).for_each(|memory| drop(memory.remove()));
+}
+
+/// Removes the caches of the broker in a temporary directory, or of the brokers below it.
+fn remove_all_left_memory(top: &Path) {
+    let below = fs::list(top).unwrap_or_default().into_iter().map(|name| top.join(name));
+    below.chain([top.to_owned()]).for_each(|dir| remove_left_memory(&dir));
+}
+
+/// A temporary directory for brokers. Their caches in shared memory are removed with it.
+struct TemporaryData(TemporaryDir);
+
+impl Drop for TemporaryData {
+    fn drop(&mut self) {
+        remove_all_left_memory(self.0.path());
+    }
 }
 
 /// Ports that nobody has at the moment.
@@ -178,16 +201,18 @@ impl EmbeddedCluster {
             None => {
                 let parent = std::env::temp_dir();
                 // What a loadgen left behind that was killed.
-                TemporaryDir::sweep(&parent, "loadgen");
+                TemporaryDir::sweep(&parent, "loadgen", remove_all_left_memory);
                 let temporary = TemporaryDir::new(&parent, "loadgen").map_err(cannot)?;
                 let path = temporary.path().to_owned();
-                (Some(temporary), path)
+                (Some(TemporaryData(temporary)), path)
             }
         };
         let count = args.brokers as usize;
         let doors = args.fault.iter().any(Fault::cuts).then(|| Doors::make(count)).transpose()?;
         let mut begun = Vec::new();
         for (at, mut settings) in settings_of_each(count, doors.as_ref())?.into_iter().enumerate() {
+            settings
+                .extend(args.io.iter().flat_map(|io| ["--weir.io", io.name()]).map(str::to_owned));
             for setting in &args.broker_config {
                 let (key, value) = setting.split_once('=').expect("checked when parsed");
                 let name = format!("--{key}");
@@ -243,6 +268,7 @@ impl EmbeddedCluster {
     /// Removes all that a killed one had.
     pub(crate) fn wipe(&self, which: usize) -> Result<(), String> {
         let path = &self.brokers[which].path;
+        remove_left_memory(path);
         fs::remove_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))
     }
 
@@ -253,14 +279,7 @@ impl EmbeddedCluster {
 
     /// Removes what all of them, killed, left in memory.
     pub(crate) fn lose_memory(&self) {
-        for Broker { path, .. } in &self.brokers {
-            // It says where it keeps some.
-            let told = std::fs::read_to_string(path.join("memory")).unwrap_or_default();
-            let left = LeftMemory::find(Path::new(&told), path).into_iter();
-            left.filter(|memory| memory.is_of(path)).for_each(|memory| {
-                let _ = memory.remove();
-            });
-        }
+        self.brokers.iter().for_each(|broker| remove_left_memory(&broker.path));
     }
 
     /// Starts these again on the same data and addresses. They may wait for each other, and loadgen measures meanwhile.

@@ -1,6 +1,8 @@
 //! What the machine is, as far as /proc and /sys tell.
 
 use crate::judge::result::Environment;
+use crate::options::io;
+use runtime::io_backend::{self, IoChoice};
 use std::path::Path;
 use std::process::Command;
 
@@ -37,7 +39,17 @@ pub(crate) fn look(data: Option<&Path>) -> Environment {
         disk,
         load_before: load.split(' ').next().and_then(|text| text.parse().ok()).unwrap_or(0.0),
         stolen_share: 0.0,
+        io: None,
+        io_fallback: None,
     }
+}
+
+/// Adds what is known only after the run.
+pub(crate) fn complete(environment: &mut Environment, stolen_share: f64, choice: Option<IoChoice>) {
+    environment.stolen_share = stolen_share;
+    environment.io = Some(io::backend_of(choice).name().to_owned());
+    let fallback = io_backend::fallback().filter(|_| choice.unwrap_or_default() == IoChoice::Auto);
+    environment.io_fallback = fallback.map(|denial| denial.to_string());
 }
 
 /// File system with its options, and disk model, under a path: the longest mount point that holds it.
@@ -80,15 +92,21 @@ fn without_password(arg: &str) -> String {
     hidden().unwrap_or_else(|| arg.to_owned())
 }
 
-/// The commit of the checkout that this program was built in, while it still stands there.
+/// The commit that this program was built from, with "+" if it runs in a changed checkout of it.
 pub(crate) fn commit() -> Option<String> {
+    let mark = if is_in_changed_checkout() == Some(true) { "+" } else { "" };
+    (weir::COMMIT != "unknown").then(|| format!("{}{mark}", weir::COMMIT))
+}
+
+/// An installed program may be inside an unrelated repository, such as one of a home directory.
+fn is_in_changed_checkout() -> Option<bool> {
     let program = std::env::current_exe().ok()?;
     let dir = program.parent()?;
     let git = |args: &[&str]| {
         let output = Command::new("git").arg("-C").arg(dir).args(args).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    let commit = git(&["rev-parse", "--short", "HEAD"])?;
+    git(&["rev-parse", "HEAD"]).filter(|head| head.starts_with(weir::COMMIT))?;
     let changed = git(&[
         "status",
         "--porcelain",
@@ -98,7 +116,7 @@ pub(crate) fn commit() -> Option<String> {
         ":(top)",
         ":(top,exclude)results",
     ])?;
-    Some(if changed.is_empty() { commit } else { format!("{commit}+") })
+    Some(!changed.is_empty())
 }
 
 #[cfg(test)]

@@ -121,7 +121,7 @@ impl Ready {
                 Keeping::of(&settings_of(&mut connection, &view.name).await),
             );
         }
-        let cluster = cluster::look(&mut connection, target.is_embedded()).await;
+        let cluster = cluster::look(&mut connection, target).await;
         let layout = Arc::new(Layout::new(views));
         let schema_id = registry::register(args, &layout.topics).await?;
         let mut args = args.clone();
@@ -280,7 +280,7 @@ async fn measure(
         let cleaning = clean_up(&args, target, &ready.made, ready.job.run);
         let _ = within(CLEAN_UP_WITHIN, cleaning).await;
     }
-    ready.environment.stolen_share = monitor.stolen;
+    environment::complete(&mut ready.environment, monitor.stolen, args.io);
     let found = Found {
         args: &args,
         run: ready.job.run,

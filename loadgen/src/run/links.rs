@@ -58,7 +58,7 @@ impl Links {
         });
         let theirs = Arc::clone(&shared);
         let run = move || {
-            let runtime = Runtime::new(Io::Uring);
+            let runtime = Runtime::new(Io::Host);
             runtime.map(|runtime| runtime.block_on(carry_all(&theirs, ways))).is_ok()
         };
         thread::spawn("links", None, run).map_err(cannot)?;

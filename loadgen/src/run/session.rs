@@ -1,11 +1,13 @@
 //! What commands share: the runtime's thread, and whether Ctrl-C was pressed.
 
 use crate::ending::{Ending, Failure};
+use crate::options::io;
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use runtime::process::{self, StopSignals};
-use runtime::{Io, Runtime, clock, spawn, timer};
+use runtime::{Io, Runtime, clock, io_backend, spawn, timer};
 use std::cell::Cell;
+use std::io::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -82,8 +84,13 @@ pub(crate) fn on_runtime<F: Future<Output = Result<Ending, Failure>>>(
 ) -> Result<Ending, Failure> {
     let signals = StopSignals::listen().map_err(|error| Failure::usage(error.to_string()))?;
     let _ = process::raise_open_files();
-    let runtime =
-        Runtime::new(Io::Uring).map_err(|error| Failure::unreachable(error.to_string()))?;
+    let runtime = Runtime::new(Io::Host).map_err(|error| Failure::own(io::explain(&error)))?;
+    if let Some(denial) = io_backend::fallback() {
+        let remedy = denial.remedy();
+        let line =
+            format!("using the epoll I/O back end, because {denial}; to use io_uring, {remedy}");
+        let _ = writeln!(std::io::stderr(), "loadgen: {line}");
+    }
     let session = Session { interrupted: Rc::default(), wake: Rc::default(), together: None };
     let listening = session.clone();
     let ran = runtime.block_on(async move {

@@ -3,9 +3,11 @@
 
 use crate::ending::Failure;
 use crate::options::args::Args;
+use crate::options::io;
 use crate::run::embedded::EmbeddedCluster;
 use crate::run::faults::{Action, Fault, Whom};
 use client::{Cluster, Settings, leaders_of};
+use runtime::io_backend::IoChoice;
 use runtime::process::{self, Usage};
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
@@ -33,6 +35,9 @@ pub(crate) struct Target {
 impl Target {
     /// Starts the embedded broker if no cluster is named.
     pub(crate) fn of(args: &Args) -> Result<Self, Failure> {
+        if args.io == Some(IoChoice::Uring) {
+            runtime::check_uring().map_err(|error| Failure::own(io::explain(&error)))?;
+        }
         let embedded = match args.bootstrap_server {
             Some(_) => None,
             None => Some(EmbeddedCluster::start(args)?),

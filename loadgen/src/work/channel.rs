@@ -210,7 +210,7 @@ mod tests {
 
     /// Sends a long message and a short one there and back; what each side came to.
     fn talk(ours: &Secret, theirs: &Secret) -> (Result<Vec<u8>, String>, Result<(), String>) {
-        let runtime = Runtime::new(Io::Uring).unwrap();
+        let runtime = Runtime::new(Io::Host).unwrap();
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap();
         let long: Vec<u8> = (0..300_000u32).map(|at| (at % 251) as u8).collect();

@@ -4,12 +4,13 @@ use crate::ending::Failure;
 use crate::load::payload::Payloads;
 use crate::load::schedule::Schedule;
 use crate::options::args::Args;
+use crate::options::io;
 use crate::work::consumer::{Consumer, ConsumerOutcome};
 use crate::work::layout::Layout;
 use crate::work::producer::{Producer, ProducerOutcome};
 use crate::work::progress::{Interval, Progress};
 use runtime::clock::{self, Nanos};
-use runtime::{Io, Runtime, process, thread, timer};
+use runtime::{Runtime, process, thread, timer};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
@@ -85,7 +86,7 @@ impl Crew {
             let job = job.clone();
             let spawned = thread::spawn("consumer", None, move || {
                 process::precise_timers();
-                let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
+                let runtime = Runtime::new(io::io_of(job.args.io)).map_err(|e| io::explain(&e))?;
                 let make = |worker: usize| job.consumer(worker / count, worker % count);
                 let consumers: Vec<_> = workers.into_iter().map(make).collect();
                 runtime
@@ -109,7 +110,7 @@ impl Crew {
             let (job, plan, payloads) = (self.job.clone(), plan.clone(), Arc::clone(payloads));
             let spawned = thread::spawn("producer", None, move || {
                 process::precise_timers();
-                let runtime = Runtime::new(Io::Uring).map_err(|error| error.to_string())?;
+                let runtime = Runtime::new(io::io_of(job.args.io)).map_err(|e| io::explain(&e))?;
                 let make = |number: usize| Producer {
                     schedule: Schedule::new(
                         plan.clone(),

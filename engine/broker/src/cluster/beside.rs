@@ -2,11 +2,12 @@
 
 use crate::config::{Config, ControllerHere};
 use crate::found::Owner;
+use crate::machine::CONTROLLER_THREAD;
 use crate::network::listeners::Endpoint;
 use crate::observe::logging::{info, line, warning_of};
 use quorum::{Handle, Settings};
 use runtime::socket::Listener;
-use runtime::threads::{self, RunningThread};
+use runtime::threads::{RunningThread, Threads};
 use runtime::{random, timer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -70,14 +71,15 @@ impl Beside {
         at: Endpoint,
         new_cluster_id: String,
         owner: &Owner,
+        threads: &mut Threads,
     ) -> Result<Self, String> {
         let here = config.controller.as_ref().expect("only started where it is set");
         let settings = settings(config, here, at, new_cluster_id, owner);
         let handle = Arc::new(Handle::default());
         let its = Arc::clone(&handle);
         let run = move || quorum::run(settings, listener, its);
-        let thread = threads::start("weir-controller", None, run);
-        let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
+        let thread = threads.start(CONTROLLER_THREAD, None, run);
+        let thread = thread.map_err(|error| error.to_string())?;
         Ok(Self { handle, thread })
     }
 

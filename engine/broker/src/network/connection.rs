@@ -9,7 +9,7 @@ use crate::network::memory::HeldAnswer;
 use crate::network::moving::{Visitor, Wanted};
 use crate::network::request::{Asker, Request};
 use crate::observe::stages::Stage;
-use crate::shard::shard::{RECEIVE_CHUNK_BYTES, Shard};
+use crate::shard::shard::Shard;
 use crate::sharing::work;
 use runtime::budget::Held;
 use runtime::buffer::SharedBytes;
@@ -176,7 +176,7 @@ where
 {
     async fn all(&mut self, buffer: &mut ReceiveBuffer) -> Result<(), String> {
         while let Some(wanted) = self.begin_whole(buffer).await? {
-            if wanted > RECEIVE_CHUNK_BYTES && self.large.is_none() {
+            if wanted > self.shard.node.config.receive_chunk_bytes && self.large.is_none() {
                 let held = self.shard.request_memory.take_to_receive(wanted).await;
                 self.large = Some(Large::begin(held, buffer.bytes().len()));
             }

@@ -45,7 +45,7 @@ pub(crate) fn start() -> Result<(), String> {
     let (queue, lines) = sync_channel(QUEUE_LINES);
     if LOG.set(Log { queue, dropped: AtomicU64::new(0) }).is_ok() {
         let spawned = thread::spawn("weir-log", None, move || write_for_ever(&lines));
-        spawned.map_err(|error| format!("cannot start a thread: {error}"))?;
+        spawned.map_err(|error| format!("cannot start the thread weir-log: {error}"))?;
         let tell = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             tell(panic);

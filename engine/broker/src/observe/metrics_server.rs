@@ -103,8 +103,9 @@ fn put_gauges(node: &Node, out: &mut String) {
         }
     };
     let one = |value: f64| [(String::new(), value)];
-    let version = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
-    family("weir_build_info", "The program that runs.", &[(version, 1.0)]);
+    let io = runtime::io_backend::selected().name();
+    let build = format!("{{version=\"{}\",io=\"{io}\"}}", env!("CARGO_PKG_VERSION"));
+    family("weir_build_info", "The version of the broker and its I/O back end.", &[(build, 1.0)]);
     family(
         "weir_connections",
         "Connections of clients.",

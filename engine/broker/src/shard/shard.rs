@@ -103,8 +103,6 @@ const AT_A_TIME: usize = 32;
 /// What could not be done for want of space is tried again so often.
 const MEND_EVERY: Duration = Duration::from_secs(5);
 
-/// Received bytes per chunk: Kafka's largest default batch and room for its request.
-pub(crate) const RECEIVE_CHUNK_BYTES: usize = 1024 * 1024 + 64 * 1024;
 const HEAD_CHUNK_BYTES: usize = 64 * 1024;
 /// Requests of a shard that decompress in slices at a time: so many slices are in a turn.
 const UNPACKING_AT_A_TIME: usize = 2;
@@ -186,12 +184,15 @@ impl Shard {
             start: node.epoch.0 as u32,
         };
         let logs = LogManager::new(&node.dirs, &recovery.replays, &cache, &keeping);
+        let spare_buffers = node.config.spare_buffers;
+        logs.homes().iter().for_each(|home| home.keep_read_buffers(spare_buffers));
+        let receive_pool = ReceivePool::new(node.config.receive_chunk_bytes, spare_buffers);
         let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 4);
         let shards = mailbox.shards();
         Rc::new(Self {
             requests: Requests::new(mailbox.shard()),
             arrivals: Arrivals::default(),
-            receive_pool: Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 16))),
+            receive_pool: Rc::new(RefCell::new(receive_pool)),
             stopping: Cell::new(false),
             changed: Notify::default(),
             ready: Cell::new(false),

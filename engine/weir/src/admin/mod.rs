@@ -89,7 +89,7 @@ pub(crate) fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
     let (_, below) = matches.subcommand()?;
     let place = Where::from_arg_matches(below).ok()?;
-    let runtime = match Runtime::new(Io::Uring) {
+    let runtime = match Runtime::new(Io::Epoll) {
         Ok(runtime) => runtime,
         Err(error) => return Some(failed(&error.to_string())),
     };

@@ -1,6 +1,8 @@
 //! A raw client: bytes to and from a broker, nothing negotiated.
 #![allow(dead_code, clippy::disallowed_methods)]
 
+pub(crate) mod logged;
+pub(crate) mod seccomp;
 pub(crate) mod sharer;
 
 use model::record_batch::BatchBuilder;

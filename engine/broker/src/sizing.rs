@@ -1,0 +1,264 @@
+//! Derives shards, pinning, memory budgets and journal sizes from the limits of the host.
+//!
+//! A setting that the operator gave is kept. A default is reduced where it would not fit.
+
+use crate::config::{Config, PinThreads};
+
+const KIB: usize = 1024;
+const MIB: usize = 1024 * KIB;
+/// Memory that a shard uses apart from its budgets: stacks, journal frames and small pools.
+const SHARD_BYTES: usize = 4 * MIB;
+/// The mailbox between two shards.
+const MAILBOX_BYTES: usize = 64 * KIB;
+/// The least memory for the program itself and for budgets that let it make progress.
+const SPARE_BYTES_MIN: usize = 40 * MIB;
+/// By default there is at most one shard per this much memory.
+const MEMORY_PER_SHARD: usize = 64 * MIB;
+/// The journals of all shards and directories on a volume take at most 1/10 of it.
+const JOURNAL_SHARE: u64 = 10;
+/// A journal is three files of whole blocks.
+const JOURNAL_UNIT_BYTES: u64 = 3 * 4096;
+/// A smaller journal would change files so often that partitions are better off syncing alone.
+const JOURNAL_BYTES_USEFUL: u64 = 768 * 1024;
+
+/// The limits of the machine or container.
+#[derive(Clone, Debug)]
+pub(crate) struct Host {
+    /// The CPUs that the process may run on.
+    pub(crate) cpus: usize,
+    /// The cgroup's CPU quota, rounded up to whole CPUs.
+    pub(crate) cpu_quota: Option<usize>,
+    /// The process runs in a container whose cpuset is the whole machine.
+    pub(crate) shares_all_cpus: bool,
+    /// The cgroup's memory limit or the machine's memory, whichever is less.
+    pub(crate) memory_bytes: usize,
+    /// For each volume, its size and the number of log directories on it.
+    pub(crate) volumes: Vec<(u64, usize)>,
+}
+
+/// What `fit` decided, apart from the values that it changed in the configuration.
+#[derive(Debug)]
+pub(crate) struct Fitted {
+    pub(crate) shards: usize,
+    pub(crate) pins_threads: bool,
+    /// Settings that the operator gave and that do not fit, one sentence each.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Fits `config` to `host`, and records each reduced setting in `config.derived`.
+///
+/// # Errors
+/// The memory limit is too low for this number of shards.
+pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
+    let mut shards = config.shards;
+    if shards == 0 {
+        let by_cpus = host.cpus.min(host.cpu_quota.unwrap_or(usize::MAX));
+        shards = by_cpus.min(host.memory_bytes / MEMORY_PER_SHARD).max(1);
+    }
+    let fixed = shards * SHARD_BYTES + shards * shards * MAILBOX_BYTES;
+    let spare = host.memory_bytes.saturating_sub(fixed);
+    if spare < SPARE_BYTES_MIN {
+        let fewer = if shards > 1 { ", or lower weir.shards" } else { "" };
+        return Err(format!(
+            "the memory limit of {} MiB is too low: with weir.shards={shards} the broker needs at \
+             least {} MiB; raise the limit (Docker's --memory, systemd's MemoryMax){fewer}",
+            host.memory_bytes / MIB,
+            (fixed + SPARE_BYTES_MIN).div_ceil(MIB)
+        ));
+    }
+    let mut warnings = fit_memory(config, host.memory_bytes, spare, shards);
+    warnings.extend(fit_journals(config, host, spare, shards));
+    // Two brokers that each pin fewer threads than there are CPUs would pile up on the first ones.
+    let has_its_cpus = shards == host.cpus
+        && host.cpu_quota.is_none_or(|quota| quota >= host.cpus)
+        && !host.shares_all_cpus;
+    let pins_threads = match config.pin_threads {
+        PinThreads::Auto => has_its_cpus,
+        PinThreads::Always => true,
+        PinThreads::Never => false,
+    };
+    Ok(Fitted { shards, pins_threads, warnings })
+}
+
+/// Divides the `spare` memory. The request budget is held up to three times and the response budget
+/// twice, so the shares add up to about three quarters when everything is full at once.
+fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
+    let share = |parts: usize| (spare / parts / MIB).max(1) * MIB;
+    let mut warnings = Vec::new();
+    let mut fit = |config: &mut Config, name: &'static str, value: usize, most: usize| {
+        if value > most && !config.set.contains_key(name) {
+            config.derived.insert(name, most.to_string());
+            return most;
+        }
+        if value > limit {
+            warnings.push(format!(
+                "{name}={value} exceeds the memory limit of {} MiB, so the kernel may kill the \
+                 broker under load; remove the setting to let it follow the limit",
+                limit / MIB
+            ));
+        }
+        value
+    };
+    let cache = "weir.tail.cache.bytes";
+    config.tail_cache_bytes = fit(config, cache, config.tail_cache_bytes, share(4 * shards));
+    config.queued_request_bytes_max =
+        fit(config, "queued.max.request.bytes", config.queued_request_bytes_max, share(16));
+    config.queued_answer_bytes_max =
+        fit(config, "weir.queued.max.answer.bytes", config.queued_answer_bytes_max, share(16));
+    config.cleaner_map_bytes =
+        fit(config, "log.cleaner.dedupe.buffer.size", config.cleaner_map_bytes, share(32 * shards));
+    let request = share(8).max(config.message_max_bytes as usize + MIB);
+    config.request_bytes_max =
+        fit(config, "socket.request.max.bytes", config.request_bytes_max as usize, request) as u32;
+    // A connection receives into a chunk without a budget; only larger requests wait for memory.
+    config.receive_chunk_bytes =
+        config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
+    config.spare_buffers = config.spare_buffers.min(share(64 * shards) / MIB);
+    config.journal_read_bytes_max = spare / 4;
+    // The cache is touched at startup, so beyond the limit the kernel would kill the broker there.
+    let most = (limit / 2 / shards / MIB).max(1) * MIB;
+    if config.tail_cache_bytes > most {
+        warnings.retain(|warning| !warning.starts_with(cache));
+        warnings.push(format!(
+            "{cache} is reduced to {most} for each of {shards} shards, because more would take \
+             over half of the memory limit (memory.max)"
+        ));
+        config.tail_cache_bytes = most;
+        config.derived.insert(cache, most.to_string());
+    }
+    warnings
+}
+
+/// Recovery reads the journals into memory, so their size follows the memory limit, too.
+fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -> Option<String> {
+    let name = "weir.journal.bytes";
+    let sized = host.volumes.iter().filter(|(bytes, _)| *bytes > 0);
+    let per_journal = sized.map(|(bytes, dirs)| bytes / (dirs * shards) as u64).min();
+    let per_journal = per_journal.unwrap_or(u64::MAX);
+    if config.set.contains_key(name) {
+        return (config.journal_bytes > per_journal / 2).then(|| {
+            format!(
+                "with {name}={} the journals of {shards} shards take over half of a volume; \
+                 remove the setting to limit them to a tenth",
+                config.journal_bytes
+            )
+        });
+    }
+    let by_memory = spare / 8 / shards / config.data_dirs.len();
+    let most = (per_journal / JOURNAL_SHARE).min(by_memory as u64);
+    if config.journal_bytes > most {
+        let bytes = most / JOURNAL_UNIT_BYTES * JOURNAL_UNIT_BYTES;
+        config.journal_bytes = if bytes < JOURNAL_BYTES_USEFUL { 0 } else { bytes };
+        config.derived.insert(name, config.journal_bytes.to_string());
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: usize = 1024 * MIB;
+
+    fn host(cpus: usize, memory_bytes: usize) -> Host {
+        let volumes = vec![(1 << 40, 1)];
+        Host { cpus, cpu_quota: None, shares_all_cpus: false, memory_bytes, volumes }
+    }
+
+    fn fitted(pairs: &[(&str, &str)], host: &Host) -> Result<(Config, Fitted), String> {
+        let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let mut config = Config::from_pairs(pairs).unwrap();
+        fit(&mut config, host).map(|fitted| (config, fitted))
+    }
+
+    #[test]
+    fn a_large_machine_keeps_every_default() {
+        let (config, fitted) = fitted(&[], &host(16, 64 * GIB)).unwrap();
+        assert_eq!((fitted.shards, fitted.pins_threads), (16, true));
+        assert!(config.derived.is_empty() && fitted.warnings.is_empty(), "{:?}", config.derived);
+        let defaults = Config::from_pairs([]).unwrap();
+        let pools = |config: &Config| (config.receive_chunk_bytes, config.spare_buffers);
+        assert_eq!(pools(&config), pools(&defaults));
+    }
+
+    #[test]
+    fn the_default_budgets_fit_every_limit_on_every_machine() {
+        for cpus in [1, 2, 4, 16, 64, 256] {
+            for mib in [48, 64, 100, 128, 256, 512, 1024, 4096, 16_384] {
+                let (config, Fitted { shards, .. }) = fitted(&[], &host(cpus, mib * MIB)).unwrap();
+                let of_shard = SHARD_BYTES
+                    + shards * MAILBOX_BYTES
+                    + config.tail_cache_bytes
+                    + config.cleaner_map_bytes
+                    + 2 * config.spare_buffers * MIB;
+                let all = shards * of_shard
+                    + 3 * config.queued_request_bytes_max
+                    + 2 * config.queued_answer_bytes_max
+                    + config.request_bytes_max as usize;
+                assert!(all <= mib * MIB * 9 / 10, "{cpus} CPUs, {mib} MiB: {} MiB", all / MIB);
+                assert!(config.request_bytes_max > config.message_max_bytes);
+            }
+        }
+    }
+
+    #[test]
+    fn journals_take_a_tenth_of_the_smallest_volume_at_most() {
+        for (shards, mib, dirs) in
+            [(16, 1024, 1), (2, 64, 1), (4, 1024, 3), (64, 100, 1), (1, 900, 1)]
+        {
+            let volumes = vec![(1 << 40, 1), (mib << 20, dirs), (0, 1)];
+            let (config, _) = fitted(&[], &Host { volumes, ..host(shards, 64 * GIB) }).unwrap();
+            let all = config.journal_bytes * (shards * dirs) as u64;
+            assert!(all <= (mib << 20) / 10, "{shards} shards, {mib} MiB");
+            assert_eq!(all < (mib << 20) / 11, shards == 64, "only tiny journals are dropped");
+        }
+    }
+
+    #[test]
+    fn explicit_settings_are_kept_with_a_warning_where_they_do_not_fit() {
+        let set = [
+            ("weir.journal.bytes", "100663296"),
+            ("queued.max.request.bytes", "268435456"),
+            ("weir.queued.max.answer.bytes", "33554432"),
+            ("message.max.bytes", "20000000"),
+        ];
+        let small = Host { volumes: vec![(256 << 20, 1)], ..host(2, 128 * MIB) };
+        let (config, fitted) = fitted(&set, &small).unwrap();
+        assert_eq!((config.journal_bytes, config.queued_request_bytes_max), (96 << 20, 256 * MIB));
+        assert_eq!(config.queued_answer_bytes_max, 32 * MIB);
+        assert!(config.request_bytes_max > 20_000_000);
+        assert_eq!(fitted.warnings.len(), 2, "{:?}", fitted.warnings);
+    }
+
+    #[test]
+    fn the_caches_of_all_shards_take_half_of_a_limit_at_most() {
+        let set = [("weir.tail.cache.bytes", "67108864"), ("weir.shards", "4")];
+        for (limit, cache, warnings) in [(512, 64, 0), (100, 12, 1), (60, 7, 1)] {
+            let (config, fitted) = fitted(&set, &host(4, limit * MIB)).unwrap();
+            assert_eq!((config.tail_cache_bytes / MIB, fitted.warnings.len()), (cache, warnings));
+        }
+    }
+
+    #[test]
+    fn a_limit_that_is_too_low_is_refused_with_the_amount_that_is_needed() {
+        let error = fitted(&[], &host(8, 32 * MIB)).unwrap_err();
+        assert!(error.contains("32 MiB") && error.contains("at least 45 MiB"), "{error}");
+        assert!(fitted(&[], &host(8, 45 * MIB)).is_ok());
+        let error = fitted(&[("weir.shards", "32")], &host(8, 128 * MIB)).unwrap_err();
+        assert!(error.contains("lower weir.shards"), "{error}");
+    }
+
+    #[test]
+    fn threads_are_pinned_only_on_cpus_that_the_broker_has_to_itself() {
+        let pins =
+            |pairs: &[(&str, &str)], host: &Host| fitted(pairs, host).unwrap().1.pins_threads;
+        let own = host(4, 8 * GIB);
+        assert!(pins(&[], &own) && pins(&[], &Host { cpu_quota: Some(4), ..own.clone() }));
+        assert!(!pins(&[("weir.shards", "1")], &own) && !pins(&[("weir.shards", "8")], &own));
+        let quota = Host { cpu_quota: Some(2), ..own.clone() };
+        assert!(!pins(&[], &quota) && !pins(&[("weir.shards", "4")], &quota));
+        assert!(!pins(&[], &Host { shares_all_cpus: true, ..own.clone() }));
+        assert!(pins(&[("weir.pin.threads", "true")], &quota));
+        assert!(!pins(&[("weir.pin.threads", "false")], &own));
+    }
+}

@@ -1,0 +1,35 @@
+//! An open file descriptor that its owner shares with the operations in flight on it.
+
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
+
+/// A descriptor that is closed when its last reference is dropped.
+///
+/// io_uring holds its own reference to the file of a submitted operation. The epoll back end has
+/// only the number, which another thread could reuse for another file after a close. It therefore
+/// keeps a reference to this type until the operation has completed.
+pub(crate) struct Descriptor {
+    fd: OwnedFd,
+    /// The device that holds the file. The epoll back end looks it up once.
+    pub(crate) device: OnceLock<u64>,
+    /// The ID of the epoll instance that last registered the socket, or 0.
+    pub(crate) poller: AtomicU64,
+}
+
+impl Descriptor {
+    /// Takes ownership of `fd`.
+    ///
+    /// # Safety
+    /// `fd` is open, and nothing else closes it.
+    #[allow(unsafe_code)]
+    pub(crate) unsafe fn own(fd: RawFd) -> Arc<Self> {
+        // SAFETY: the caller guarantees it.
+        let fd = unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) };
+        Arc::new(Self { fd, device: OnceLock::new(), poller: AtomicU64::new(0) })
+    }
+
+    pub(crate) fn raw(&self) -> RawFd {
+        self.fd.as_raw_fd()
+    }
+}

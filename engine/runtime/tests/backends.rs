@@ -1,0 +1,152 @@
+//! Behaviour that io_uring and epoll must share, and that is easy to get wrong on epoll.
+#![allow(clippy::disallowed_methods)]
+
+use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::file::{File, OpenOptions};
+use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use runtime::socket::{Listener, Socket, was_interrupted};
+use runtime::{Io, Runtime, both, clock, fs, io_counters, timer};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::pin::pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+/// Runs a test on both back ends. A lost wake-up would make it wait for ever, hence the timeout.
+fn on_both(test: impl AsyncFn()) {
+    for io in [Io::Epoll, Io::Uring] {
+        match Runtime::new(io) {
+            Ok(runtime) => run(&runtime, test()),
+            Err(why) => println!("skipped: the io_uring half: {why}"),
+        }
+    }
+}
+
+fn run<T>(runtime: &Runtime, body: impl Future<Output = T>) -> T {
+    let bounded =
+        async { timer::before(Some(clock::now() + Duration::from_secs(120)), body).await };
+    runtime.block_on(bounded).unwrap().expect("a wake-up was lost")
+}
+
+async fn pair() -> (Socket, TcpStream) {
+    let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
+    let peer = TcpStream::connect(listener.local_address().unwrap()).unwrap();
+    peer.set_nodelay(true).unwrap();
+    (listener.accept().await.unwrap(), peer)
+}
+
+async fn receive(socket: &Socket) -> std::io::Result<Vec<u8>> {
+    let mut buffer = ReceiveBuffer::new(&mut ReceivePool::new(64 * 1024, 1));
+    socket.receive(&mut buffer, 0).await.map(|_| buffer.bytes().to_vec())
+}
+
+/// Receives bytes that `act` causes only after the receive has started to wait.
+async fn receive_after(socket: &Socket, act: impl FnOnce()) -> std::io::Result<Vec<u8>> {
+    let later = async {
+        timer::sleep(Duration::from_millis(2)).await;
+        act();
+    };
+    both(receive(socket), later).await.0
+}
+
+#[test]
+fn the_end_of_a_stream_is_seen_when_it_arrives_with_the_last_bytes() {
+    on_both(async || {
+        let (socket, mut peer) = pair().await;
+        let send_and_close = move || peer.write_all(b"last").unwrap();
+        assert_eq!(receive_after(&socket, send_and_close).await.unwrap(), b"last");
+        assert_eq!(receive(&socket).await.unwrap(), b"");
+    });
+}
+
+#[test]
+fn an_interrupted_receive_loses_no_bytes() {
+    on_both(async || {
+        let (socket, mut peer) = pair().await;
+        let error = receive_after(&socket, || socket.interrupt()).await.unwrap_err();
+        assert!(was_interrupted(&error), "{error}");
+        let bytes = receive_after(&socket, || peer.write_all(b"later").unwrap()).await;
+        assert_eq!(bytes.unwrap(), b"later");
+    });
+}
+
+#[test]
+fn a_send_stays_in_flight_until_the_peer_has_read_it() {
+    on_both(async || {
+        let (socket, mut peer) = pair().await;
+        let sent: Vec<u8> = (0..32_000_000u32).map(|n| (n % 251) as u8).collect();
+        let bytes = SharedBytes::copy_of(&sent);
+        let mut pieces: Vec<_> =
+            (0..32).map(|n| bytes.slice(n * 1_000_000..(n + 1) * 1_000_000)).collect();
+        let read_late = async {
+            timer::sleep(Duration::from_millis(50)).await;
+            assert_eq!(socket.send_under_way(), Some(1));
+            std::thread::spawn(move || {
+                let mut received = Vec::new();
+                peer.read_to_end(&mut received).map(|_| received)
+            })
+        };
+        let (result, reader) = both(socket.send(&mut pieces), read_late).await;
+        result.unwrap();
+        drop(socket);
+        assert!(reader.join().unwrap().unwrap() == sent);
+    });
+}
+
+#[test]
+fn a_refused_connection_is_an_error_and_a_dropped_listener_frees_its_port() {
+    on_both(async || {
+        let listener = Listener::bind("127.0.0.41:0".parse().unwrap(), false).unwrap();
+        let address = listener.local_address().unwrap();
+        let soon = clock::now() + Duration::from_millis(2);
+        assert!(timer::before(Some(soon), listener.accept()).await.is_none());
+        drop(listener);
+        let error = Socket::connect(address).await.err().unwrap();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+        Listener::bind(address, false).unwrap();
+    });
+}
+
+#[test]
+fn a_dropped_write_never_lands_in_the_file_that_reuses_its_descriptor() {
+    on_both(async || {
+        let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
+        let options = OpenOptions { create: true, write: true, direct: false };
+        let mut writer = ChunkWriter::with_capacity(4096);
+        writer.append(&[7; 4096]);
+        for _ in 0..50 {
+            let file = File::open(&dir.path().join("written"), options).unwrap();
+            let mut pieces = vec![writer.disk_range(0..4096)];
+            let mut context = Context::from_waker(Waker::noop());
+            assert!(pin!(file.write_at(&mut pieces, 0, false)).poll(&mut context).is_pending());
+            drop(file);
+            let bystander = File::open(&dir.path().join("bystander"), options).unwrap();
+            timer::sleep(Duration::from_millis(1)).await;
+            assert_eq!(bystander.len().unwrap(), 0);
+        }
+    });
+}
+
+#[test]
+fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move_back() {
+    let [first, second] = [(); 2].map(|()| Runtime::new(Io::Epoll).unwrap());
+    let (socket, mut peer) = run(&first, pair());
+    for runtime in [&first, &second, &first, &second] {
+        let bytes = run(runtime, receive_after(&socket, || peer.write_all(b"x").unwrap()));
+        assert_eq!(bytes.unwrap(), b"x");
+    }
+    let writer = std::thread::spawn(move || {
+        for _ in 0..100 {
+            peer.write_all(b"y").unwrap();
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+    let waits = run(&first, async {
+        let before = io_counters().enters;
+        timer::sleep(Duration::from_millis(150)).await;
+        io_counters().enters - before
+    });
+    assert!(waits < 10, "the first event loop was woken {waits} times");
+    writer.join().unwrap();
+    assert_eq!(run(&second, receive(&socket)).unwrap(), [b'y'; 100]);
+}

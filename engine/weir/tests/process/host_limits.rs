@@ -1,0 +1,154 @@
+//! The broker under the limits of its host: CPUs, threads, open files, volumes and permissions.
+
+use crate::common::logged::{Logged, refusal, serve, temporary};
+use crate::common::{Mounted, batch, fetch_all};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
+
+fn is_root() -> bool {
+    runtime::volume::user_id() == 0
+}
+
+/// The name and the allowed CPUs of each thread of a process.
+fn affinities(pid: u32) -> Vec<(String, String)> {
+    let of = |task: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(task.path().join("status")).ok()?;
+        let field =
+            |name| Some(status.lines().find_map(|l| l.strip_prefix(name))?.trim().to_owned());
+        field("Name:").zip(field("Cpus_allowed_list:"))
+    };
+    std::fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten().filter_map(of).collect()
+}
+
+#[test]
+fn a_broker_with_fewer_shards_than_cpus_is_pinned_only_on_request() {
+    let cpus = runtime::thread::cpus();
+    if cpus.len() < 2 {
+        return println!("skipped: this machine has one CPU");
+    }
+    let (_, all) = affinities(std::process::id()).remove(0);
+    for (setting, of_shard) in [("auto", all.clone()), ("true", cpus[0].to_string())] {
+        let data = temporary();
+        let args = ["--weir.shards", "1", "--weir.io", "epoll", "--weir.pin.threads", setting];
+        let broker = Logged::start(serve(&[], data.path(), &args));
+        let threads = affinities(broker.child.id());
+        assert!(threads.iter().any(|(name, _)| name == "weir-file-io"), "{threads:?}");
+        for (name, allowed) in &threads {
+            assert_eq!(allowed, if name == "weir" { &of_shard } else { &all }, "{setting}: {name}");
+        }
+    }
+}
+
+#[test]
+fn a_shard_without_descriptors_is_an_error_with_advice() {
+    for io in ["auto", "epoll"] {
+        let top = temporary();
+        let data = top.path().join("data");
+        let launcher = ["sh", "-c", "ulimit -n 24; exec \"$0\" \"$@\""];
+        let line =
+            refusal(serve(&launcher, &data, &["--weir.shards", "32", "--weir.io", io]), &data);
+        assert!(line.contains("ulimit -n") && line.contains("weir.shards"), "{line}");
+    }
+}
+
+/// A broker of a user that has no other processes, with a limit on that user's threads.
+fn with_thread_limit(limit: usize, data: &Path, io: &str) -> Command {
+    // Each broker has its own user, because the kernel's threads of the last one end late.
+    let user = 60_000 + (runtime::random::seed() % 5_000) as u32;
+    std::os::unix::fs::chown(data, Some(user), Some(user)).unwrap();
+    let ids = [format!("--nproc={limit}"), format!("--reuid={user}"), format!("--regid={user}")];
+    let launcher = ["prlimit", &ids[0], "setpriv", &ids[1], &ids[2], "--clear-groups"];
+    serve(&launcher, data, &["--weir.shards", "2", "--weir.io", io])
+}
+
+#[test]
+fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
+    if !is_root() {
+        return println!("skipped: only root can start a broker as another user");
+    }
+    for io in ["auto", "epoll"] {
+        for limit in [1, 2] {
+            let data = temporary();
+            let line = refusal(with_thread_limit(limit, data.path(), io), data.path());
+            assert!(line.contains("limit on threads"), "{line}");
+        }
+        // Two shards and the logger run, and there are no or too few threads for file I/O.
+        for limit in [3, 4] {
+            let data = temporary();
+            let broker = Logged::start(with_thread_limit(limit, data.path(), io));
+            let (mut client, bytes) = (broker.client(), batch(3, 500));
+            client.create("t", 2);
+            let frame = client.produce_frame("t", -1, &[(0, &bytes), (1, &bytes)]);
+            client.send(&frame);
+            assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+            assert_eq!(fetch_all(&mut client, 1, 0).0.len(), 1);
+            let log = broker.stop();
+            assert_eq!(log.matches("limit on threads").count(), 1, "{io}, {limit}: {log}");
+            assert!(!log.contains("offline"), "{log}");
+        }
+    }
+}
+
+#[test]
+fn an_unwritable_directory_is_refused_before_another_one_is_changed() {
+    let top = temporary();
+    let [open, closed] = [("open", 0o777), ("closed", 0o555)].map(|(name, mode)| {
+        let dir = top.path().join(name);
+        std::fs::create_dir(&dir).unwrap();
+        std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(mode)).unwrap();
+        dir
+    });
+    let as_user = ["setpriv", "--reuid=54321", "--regid=54321", "--clear-groups"];
+    let (launcher, user) =
+        if is_root() { (&as_user[..], 54_321) } else { (&[][..], runtime::volume::user_id()) };
+    for second in [closed.clone(), closed.join("below")] {
+        let dirs = format!("{},{}", open.display(), second.display());
+        let line = refusal(serve(launcher, Path::new(&dirs), &[]), &open);
+        assert!(line.contains(&format!("cannot be written by user {user}")), "{line}");
+        assert!(line.contains(&format!("chown {user} {}`", closed.display())), "{line}");
+    }
+}
+
+#[test]
+fn a_read_only_volume_is_refused_with_advice() {
+    let Some(volume) = Mounted::tmpfs(64 << 20) else {
+        return println!("skipped: no tmpfs may be mounted here");
+    };
+    let remounted = Command::new("mount").args(["-o", "remount,ro"]).arg(volume.0.path()).status();
+    assert!(remounted.unwrap().success());
+    let line = refusal(serve(&[], volume.0.path(), &[]), volume.0.path());
+    assert!(line.contains("read-only") && line.contains("--log.dirs"), "{line}");
+}
+
+fn journal_bytes(data: &Path) -> u64 {
+    let files = std::fs::read_dir(data.join("journal")).unwrap().flatten();
+    files.map(|file| file.metadata().unwrap().blocks() * 512).sum()
+}
+
+#[test]
+fn journals_take_a_tenth_of_the_volume_and_larger_ones_shrink() {
+    const VOLUME_BYTES: u64 = 256 << 20;
+    let Some(volume) = Mounted::tmpfs(VOLUME_BYTES) else {
+        return println!("skipped: no tmpfs may be mounted here");
+    };
+    let start = |data: &Path, args: &[&str]| {
+        let small = ["--weir.tail.cache.bytes", "4194304"];
+        Logged::start(serve(&[], data, &[&small, args].concat()))
+    };
+    let fresh = volume.0.path().join("fresh");
+    start(&fresh, &["--weir.shards", "16"]).stop();
+    assert!((VOLUME_BYTES / 12..=VOLUME_BYTES / 10).contains(&journal_bytes(&fresh)));
+    // A release that did not size its journals left these.
+    let old = volume.0.path().join("old");
+    let bytes = batch(3, 500);
+    for round in 0..4 {
+        let size = if round == 0 { &["--weir.journal.bytes", "100663296"][..] } else { &[] };
+        let broker = start(&old, &[&["--weir.shards", "1"], size].concat());
+        let mut client = broker.client();
+        client.try_create("t", 1);
+        assert_eq!(client.produce("t", -1, &bytes), Some((0, 3 * round)));
+        assert_eq!(fetch_all(&mut client, 0, 0).0.len() as i64, round + 1);
+    }
+    assert!(journal_bytes(&old) <= VOLUME_BYTES / 10, "{}", journal_bytes(&old));
+}

@@ -1,0 +1,90 @@
+//! Choosing the I/O back end: fallback, refusal, and what the log and the metrics report.
+
+use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
+use crate::common::seccomp::Filter;
+use crate::common::{batch, fetch_all};
+use std::process::Command;
+
+/// Produces to four partitions, which are on both shards, and reads one of them back.
+fn produces_and_fetches(broker: &Logged, batches_before: usize) {
+    let (mut client, bytes) = (broker.client(), batch(3, 500));
+    client.try_create("t", 4);
+    let frame =
+        client.produce_frame("t", -1, &[0, 1, 2, 3].map(|partition| (partition, &bytes[..])));
+    client.send(&frame);
+    assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+    (0..4).for_each(|at| assert_eq!(fetch_all(&mut client, at, 0).0.len(), batches_before + 1));
+}
+
+#[test]
+fn auto_falls_back_under_every_filter_and_logs_the_cause_once() {
+    for filter in Filter::ALL {
+        let data = temporary();
+        let command = serve(&[], data.path(), &["--weir.shards", "2"]);
+        let broker = filter.apply_to(|| Logged::start(command));
+        produces_and_fetches(&broker, 0);
+        assert!(broker.metrics().contains(",io=\"epoll\"} 1"), "{filter:?}");
+        let log = broker.stop();
+        let causes: Vec<&str> = log.lines().filter(|line| line.contains("because")).collect();
+        assert!(causes.len() == 1 && log.contains("io=epoll"), "{filter:?}: {log}");
+        let sysctl = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
+        if sysctl.is_ok_and(|value| value.trim() == "0") {
+            assert!(causes[0].contains("a seccomp filter denies io_uring"), "{filter:?}: {log}");
+        }
+    }
+}
+
+#[test]
+fn uring_is_refused_where_it_is_denied() {
+    for filter in Filter::ALL {
+        let top = temporary();
+        let data = top.path().join("data");
+        let line = filter.apply_to(|| refusal(serve(&[], &data, &["--weir.io", "uring"]), &data));
+        assert!(line.contains("weir.io=uring") && line.contains("weir.io=auto"), "{line}");
+    }
+}
+
+#[test]
+fn a_directory_moves_between_the_back_ends_through_kill_9() {
+    if let Err(why) = runtime::check_uring() {
+        return println!("skipped: {why}");
+    }
+    let data = temporary();
+    for (round, (choice, name)) in
+        [("uring", "io_uring"), ("epoll", "epoll"), ("auto", "io_uring")].into_iter().enumerate()
+    {
+        let broker = Logged::start(serve(&[], data.path(), &["--weir.io", choice]));
+        produces_and_fetches(&broker, round);
+        assert!(broker.metrics().contains(&format!(",io=\"{name}\"}} 1")), "{choice}");
+    }
+}
+
+#[test]
+fn admin_commands_and_tools_work_under_a_filter_that_kills() {
+    Filter::Systemd.apply_to(|| {
+        let data = temporary();
+        let broker = Logged::start(serve(&[], data.path(), &["--weir.io", "epoll"]));
+        let weir = |args: &[&str]| {
+            let output = Command::new(WEIR).args(args).output().unwrap();
+            assert!(output.status.success() && output.stderr.is_empty(), "{args:?}: {output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        weir(&["topic", "create", "orders", "-b", &broker.address]);
+        assert!(weir(&["topic", "list", "-b", &broker.address]).contains("orders"));
+        assert!(!broker.stop().contains("because"), "an explicit choice is no fallback");
+        weir(&["inspect", data.path().join("superblock.0").to_str().unwrap()]);
+        weir(&["repair", data.path().to_str().unwrap()]);
+    });
+}
+
+#[test]
+fn the_version_names_the_commit() {
+    let printed = Command::new(WEIR).arg("--version").output().unwrap().stdout;
+    let git = Command::new("git").args(["--git-dir=../../.git", "rev-parse", "HEAD"]).output();
+    let Some(git) = git.ok().filter(|git| git.status.success()) else {
+        return println!("skipped: this is no git checkout");
+    };
+    let commit = String::from_utf8_lossy(&git.stdout[..7]);
+    let expected = format!("weir {} ({commit})\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(String::from_utf8_lossy(&printed), expected);
+}

@@ -1,0 +1,128 @@
+//! The broker with default settings in a cgroup whose memory limit the kernel enforces.
+
+use crate::common::logged::{Logged, refusal, serve, temporary};
+use crate::common::{batch, visit_all};
+use model::ErrorCode;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use wire::fetch::FetchAsk;
+
+const PARTITIONS: i32 = 12;
+
+/// A cgroup below this process's own, removed when dropped.
+struct Cgroup(PathBuf);
+
+impl Cgroup {
+    /// Returns `None`, after printing the reason, where this user cannot create one.
+    fn with_limit(mib: u64) -> Option<Self> {
+        let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+        let create = |line: &str| {
+            let (tree, file) = match line.split(':').nth(1)? {
+                "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+                "" => ("/sys/fs/cgroup", "memory.max"),
+                _ => return None,
+            };
+            let parent = format!("{tree}{}", line.splitn(3, ':').nth(2)?);
+            let dir = Path::new(&parent).join(format!("weir-test-{:x}", runtime::random::seed()));
+            std::fs::create_dir(&dir).ok()?;
+            let group = Self(dir);
+            let limit = group.0.join(file);
+            (limit.exists() && std::fs::write(limit, (mib << 20).to_string()).is_ok())
+                .then_some(group)
+        };
+        let group = own.lines().find_map(create);
+        if group.is_none() {
+            println!("skipped: no cgroup with a memory limit can be created here");
+        }
+        group
+    }
+
+    fn serve(&self, data: &Path, args: &[&str]) -> Command {
+        let enter = format!("echo $$ > {}/cgroup.procs && exec \"$0\" \"$@\"", self.0.display());
+        serve(&["sh", "-c", &enter], data, args)
+    }
+}
+
+impl Drop for Cgroup {
+    fn drop(&mut self) {
+        for _ in 0..100 {
+            if std::fs::remove_dir(&self.0).is_ok() {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
+}
+
+/// Each of `producers` connections sends `batches` batches, four at a time, with acks=all.
+fn produce(broker: &Logged, producers: i32, batches: usize, batch: &[u8]) {
+    let send = |number: i32| {
+        let mut client = broker.client();
+        let frame = client.produce_frame("t", -1, &[(number % PARTITIONS, batch)]);
+        for _ in 0..batches / 4 {
+            std::thread::scope(|scope| {
+                let mut stream = client.stream.try_clone().unwrap();
+                let frames = frame.repeat(4);
+                scope.spawn(move || std::io::Write::write_all(&mut stream, &frames).unwrap());
+                (0..4).for_each(|_| assert_eq!(client.produced().expect("a response")[0].1, 0));
+            });
+        }
+    };
+    std::thread::scope(|scope| (0..producers).for_each(|n| drop(scope.spawn(move || send(n)))));
+}
+
+/// Each of `readers` connections reads a whole partition. Returns the number of batches read.
+fn consume(broker: &Logged, readers: i32) -> usize {
+    let read = |number: i32| {
+        let (ask, mut count) = (FetchAsk { partition: number % PARTITIONS, offset: 0 }, 0);
+        assert_eq!(visit_all(&mut broker.client(), "t", ask, |_, _| count += 1), ErrorCode::None);
+        count
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..readers).map(|n| scope.spawn(move || read(n))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap()).sum()
+    })
+}
+
+#[test]
+fn it_serves_many_producers_and_consumers_in_128_mib_and_recovers_there() {
+    let Some(group) = Cgroup::with_limit(128) else { return };
+    for io in ["auto", "epoll"] {
+        let data = temporary();
+        let start = || Logged::start(group.serve(data.path(), &["--weir.io", io]));
+        let broker = start();
+        broker.client().create("t", PARTITIONS);
+        // About 350 MB in batches of 900 kB, then 100 MB in small ones beside the consumers.
+        produce(&broker, 96, 4, &batch(9, 100_000));
+        std::thread::scope(|scope| {
+            scope.spawn(|| produce(&broker, 96, 64, &batch(16, 1_000)));
+            assert!(consume(&broker, 48) >= 4 * 96 * 4);
+        });
+        drop(broker);
+        let broker = start();
+        assert_eq!(consume(&broker, PARTITIONS), 96 * (4 + 64), "{io}");
+        assert!(broker.stop().contains("128 MiB of memory"));
+    }
+}
+
+#[test]
+fn a_directory_with_journals_larger_than_the_limit_opens_whole() {
+    let Some(group) = Cgroup::with_limit(128) else { return };
+    let data = temporary();
+    let large = ["--weir.shards", "2", "--weir.journal.bytes", "100663296"];
+    let broker = Logged::start(serve(&[], data.path(), &large));
+    broker.client().create("t", PARTITIONS);
+    produce(&broker, PARTITIONS, 400, &batch(8, 1_000));
+    drop(broker);
+    let broker = Logged::start(group.serve(data.path(), &[]));
+    assert_eq!(consume(&broker, PARTITIONS), 400 * PARTITIONS as usize);
+}
+
+#[test]
+fn a_limit_that_is_too_low_is_refused() {
+    let Some(group) = Cgroup::with_limit(24) else { return };
+    let top = temporary();
+    let data = top.path().join("data");
+    let line = refusal(group.serve(&data, &[]), &data);
+    assert!(line.contains("24 MiB is too low") && line.contains("--memory"), "{line}");
+}

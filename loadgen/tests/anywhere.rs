@@ -1,0 +1,89 @@
+//! loadgen where io_uring is denied, and what an embedded run leaves behind.
+#![allow(clippy::disallowed_methods)]
+
+#[allow(dead_code)]
+mod common;
+#[allow(dead_code)]
+#[path = "../../engine/weir/tests/common/seccomp.rs"]
+mod seccomp;
+
+use common::{OwnBroker, loadgen, program, result, temporary, words};
+use runtime::left_memory::LeftMemory;
+use seccomp::Filter;
+use std::path::Path;
+
+const SHORT_RUN: &str = "--rate 2000 --partitions 4 --duration 1s --warmup 0s --quiet";
+
+/// Exit code 4 says that the machine was too busy for a valid measurement; the run is complete.
+fn assert_complete(output: &std::process::Output) {
+    assert!(matches!(output.status.code(), Some(0 | 4)), "{output:?}");
+}
+
+#[test]
+fn an_embedded_run_falls_back_to_epoll_and_names_it() {
+    let dir = temporary();
+    let output = Filter::Docker.apply_to(|| loadgen(&words(SHORT_RUN), &dir));
+    assert_complete(&output);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(errors.matches("using the epoll I/O back end, because").count(), 1, "{errors}");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("I/O back end: loadgen epoll, broker epoll"), "{report}");
+    let result = result(&dir);
+    assert_eq!(
+        (&result["environment"]["io"], &result["cluster"]["io"]),
+        (&"epoll".into(), &"epoll".into())
+    );
+    assert!(result["environment"]["io_fallback"].as_str().unwrap().contains("io_uring"));
+    assert_eq!(result["throughput"]["consumed_records"], result["throughput"]["offered_records"]);
+}
+
+#[test]
+fn a_client_run_survives_a_filter_that_kills() {
+    let (broker, dir) = (OwnBroker::start(), temporary());
+    for io in ["auto", "epoll"] {
+        let line = format!("{SHORT_RUN} --io {io} --bootstrap-server {}", broker.address);
+        let output = Filter::Systemd.apply_to(|| loadgen(&words(&line), &dir));
+        assert_complete(&output);
+        let result = result(&dir);
+        assert_eq!(
+            (&result["environment"]["io"], &result["options"]["io"]),
+            (&"epoll".into(), &io.into())
+        );
+        assert_eq!(result["environment"]["io_fallback"].is_string(), io == "auto");
+    }
+}
+
+#[test]
+fn an_explicit_choice_reaches_the_embedded_broker_or_is_refused() {
+    let dir = temporary();
+    assert_complete(&loadgen(&words(&format!("{SHORT_RUN} --io epoll")), &dir));
+    assert_eq!(result(&dir)["cluster"]["io"], "epoll");
+    let output = Filter::Docker.apply_to(|| loadgen(&words("--io uring"), &dir));
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!((output.status.code(), errors.lines().count()), (Some(8), 1), "{errors}");
+    assert!(errors.contains("--io auto") && !dir.path().join("result").exists(), "{errors}");
+    let output = program().env("LOADGEN_IO", "aio").args(["selftest"]).output().unwrap();
+    assert!(output.status.code() == Some(1) && output.stderr.ends_with(b"auto, uring or epoll\n"));
+}
+
+#[test]
+fn an_embedded_run_leaves_nothing_in_shared_memory() {
+    let memory = runtime::fs::TemporaryDir::new(Path::new("/dev/shm"), "loadgen-test").unwrap();
+    let shared = format!("--broker-config weir.tail.shared={}", memory.path().display());
+    let common = format!("{SHORT_RUN} {shared} --broker-config weir.tail.cache.bytes=4194304");
+    for (more, is_refused) in [
+        ("", false),
+        ("--brokers 3 --duration 4s --fault wipe@1s", false),
+        ("--topic-config no.such.setting=1", true),
+    ] {
+        let output = loadgen(&words(&format!("{common} {more}")), &temporary());
+        assert_eq!(output.stdout.is_empty(), is_refused, "{output:?}");
+        assert!(
+            !String::from_utf8_lossy(&output.stderr).contains("weir.tail.shared"),
+            "{output:?}"
+        );
+        let left = LeftMemory::find(memory.path(), memory.path());
+        let owners: Vec<_> = left.iter().map(|left| &left.owner).collect();
+        assert_eq!(runtime::fs::list(memory.path()).unwrap(), [""; 0], "{more}: {owners:?}");
+    }
+}
