@@ -5,7 +5,8 @@ use crate::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
 use crate::steps::{self, Done, top};
 use crate::versus::Other;
 use crate::{
-    copies, cores, idle, many, peers, protocols, replicas, restart, small, stall, tail, versus,
+    backends, copies, cores, idle, many, peers, protocols, replicas, restart, small, stall, tail,
+    versus,
 };
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -55,6 +56,7 @@ pub(crate) fn run(scenario: &str, rounds: usize) -> Done {
         "kafka" => versus::run(Other::Kafka, rounds).map(drop),
         "replicas" => replicas::bench(rounds),
         "tansu" => versus::run(Other::Tansu, rounds).map(drop),
+        "backends" => backends::run(rounds),
         "many" => many::run(rounds),
         "tail" => tail::run(rounds),
         "cores" => cores::run(rounds),

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
+mod backends;
 mod bench;
 mod check;
 mod compat;
@@ -9,14 +10,17 @@ mod connect;
 mod copies;
 mod cores;
 mod differential;
+mod dist;
 mod edits;
 mod exactly_once;
 mod idle;
+mod install_test;
 mod java_groups;
 mod java_suites;
 mod java_tools;
 mod kafka;
 mod kgo;
+mod licences;
 mod many;
 mod measure;
 mod mixed;
@@ -69,6 +73,10 @@ enum Verb {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
+    /// Build an archive with both programs, stripped, their completions and the licences
+    Dist,
+    /// Install with cargo and from the archive, and run the main job with and without io_uring
+    InstallTest,
     /// The house's own rules: dependency directions, first lines, sizes, leftovers
     Tidy,
     /// Real clients against a real broker: produce, consume, restart, kill -9; or a client's own suite
@@ -173,12 +181,12 @@ enum Verb {
         #[arg(long, value_parser = check::parse_budget)]
         budget: Option<Duration>,
     },
-    /// Whole-system measurements, as ratios in one run: the bare-ring floor; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
+    /// Whole-system measurements, as ratios in one run: the bare-ring floor; epoll beside io_uring; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
     /// that only answers; groups; their protocols; idle replicas; what copies cost; failover; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
     /// beside librdkafka's performance tool; Weir beside Apache Kafka, three of each with three replicas, and beside tansu
     Bench {
         /// Which
-        #[arg(value_parser = ["floor", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "copies", "failover", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
+        #[arg(value_parser = ["floor", "backends", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "copies", "failover", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
         #[arg(required_unless_present_any = ["check", "counts", "update", "compare", "prove"])]
         scenario: Option<String>,
         /// Instead: counts (instructions, allocations, operations, syncs) beside those committed
@@ -231,6 +239,8 @@ fn main() -> ExitCode {
     let done = match Xtask::parse().verb {
         Verb::Check(options) => check::run(options),
         Verb::DenyIoUring { command } => seccomp::run(&command),
+        Verb::Dist => dist::run().map(drop),
+        Verb::InstallTest => install_test::run(),
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => compat::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),

@@ -46,6 +46,14 @@ pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+/// The directory that cargo builds in.
+pub(crate) fn target_dir() -> Result<PathBuf, String> {
+    let metadata = output("cargo", &["metadata", "--no-deps", "--format-version=1"])?;
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap_or_default();
+    let dir = metadata["target_directory"].as_str().map(PathBuf::from);
+    dir.ok_or_else(|| "cargo metadata names no target directory".to_owned())
+}
+
 /// Builds the programs of these packages in target/debug. Not in a check, where they are there: for a few packages alone
 /// cargo chooses other features of dependencies than for all, and would build the broker once more for each choice.
 pub(crate) fn build_programs(packages: &[&str]) -> Done {

@@ -150,6 +150,7 @@ fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) 
         ("unit tests", Group::Unit, cores()),
         ("process-level tests", Group::Process, 2 * cores()),
         ("timing-sensitive tests", Group::TimingSensitive, cores() + 1),
+        ("loadgen as a program", Group::Exclusive, 1),
     ] {
         let chosen = || tests.iter().filter(|test| test.group() == group && test.does_io());
         let jobs = gate::epoll_jobs(report, chosen()).into_iter().chain(chosen().map(Test::job));

@@ -26,7 +26,9 @@ const AS_CLUSTER_OF_ONE: [&str; 6] =
 const QUICK: [&str; 7] =
     ["admin", "answers", "bad_input", "command_line", "fetch", "records", "transactions"];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
-const TIMING_SENSITIVE: [&str; 3] = ["attacks", "overload", "slices"];
+const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
+/// The package and the binary of `Group::Exclusive`.
+const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
 /// from which on it also asserts how often every kind of fault occurred.
 const SEEDS: [(&str, u64); 8] = [
@@ -51,13 +53,15 @@ pub(crate) enum Group {
     Process,
     /// Tests that start real processes and compare timings.
     TimingSensitive,
+    /// A binary that runs alone and as a whole, because its tests share a lock on the machine.
+    Exclusive,
 }
 
 /// One test of one test binary.
 pub(crate) struct Test {
     package: String,
     target: String,
-    /// Empty for a criterion binary, which runs as a whole.
+    /// Empty for a binary that runs as a whole.
     name: String,
     executable: PathBuf,
     dir: PathBuf,
@@ -67,7 +71,8 @@ impl Test {
     pub(crate) fn group(&self) -> Group {
         match (self.package.as_str(), self.target.as_str()) {
             ("sim" | "sim_cluster", _) => Group::Simulation,
-            ("loadgen", "loads" | "program") => Group::TimingSensitive,
+            EXCLUSIVE => Group::Exclusive,
+            ("loadgen", "anywhere" | "loads") => Group::TimingSensitive,
             _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
             ("weir", "process" | "allocations") => Group::Process,
             _ => Group::Unit,
@@ -85,6 +90,7 @@ impl Test {
 
     pub(crate) fn runs_on_epoll_in_gate(&self) -> bool {
         self.is_in(&ON_EPOLL)
+            || (self.package.as_str(), self.target.as_str()) == ("runtime", "runtime")
     }
 
     /// Whether the test can use real sockets or files, so that the back end matters.
@@ -95,9 +101,12 @@ impl Test {
 
     pub(crate) fn job(&self) -> Job {
         let name = format!("{}/{} {}", self.package, self.target, self.name);
-        let only = ["--exact", &self.name, "--nocapture"];
-        Job::new(name, &self.executable, if self.name.is_empty() { &[] } else { &only })
-            .in_dir(&self.dir)
+        let args: &[&str] = match self.group() {
+            Group::Exclusive => &["--nocapture", "--test-threads=3"],
+            _ if self.name.is_empty() => &[],
+            _ => &["--exact", &self.name, "--nocapture"],
+        };
+        Job::new(name.trim_end(), &self.executable, args).in_dir(&self.dir)
     }
 
     pub(crate) fn job_as_cluster_of_one(&self) -> Option<Job> {
@@ -154,9 +163,11 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
         let dir = Path::new(manifest).parent().ok_or("a manifest is in a directory")?;
         // The benches of one binary share their set-up and their assertions, so they are one job.
         let is_bench = message["target"]["kind"][0] == "bench";
-        let names = if is_bench { vec![String::new()] } else { names_in(executable, dir)? };
+        let package = dir.file_name().unwrap_or_default().to_string_lossy();
+        let is_whole = is_bench || (&*package, target) == EXCLUSIVE;
+        let names = if is_whole { vec![String::new()] } else { names_in(executable, dir)? };
         tests.extend(names.into_iter().map(|name| Test {
-            package: dir.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            package: package.to_string(),
             target: target.to_owned(),
             name,
             executable: executable.into(),
