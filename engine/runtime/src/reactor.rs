@@ -149,6 +149,7 @@ impl Runtime {
             let next_timer = core.timers.borrow_mut().next_at();
             watch::on_turn(watched, watch::clock());
             self.enter(parked, next_timer, &mut wake)?;
+            crate::thread::deliver_shortage();
             if parked && let Some(mesh) = &mesh {
                 mesh.unpark();
             }

@@ -41,9 +41,22 @@ pub fn on_shortage(report: fn()) {
     let _ = ON_SHORTAGE.set(report);
 }
 
+/// A shortage of threads has occurred and has not been passed to `ON_SHORTAGE` yet.
+static IS_SHORTAGE_DUE: AtomicBool = AtomicBool::new(false);
+
+/// The back end calls this while it is borrowed, so the registered function runs later, in `deliver_shortage`.
 pub(crate) fn report_shortage() {
     static REPORTED: AtomicBool = AtomicBool::new(false);
-    if let Some(report) = ON_SHORTAGE.get().filter(|_| !REPORTED.swap(true, Ordering::Relaxed)) {
+    if !REPORTED.swap(true, Ordering::Relaxed) {
+        IS_SHORTAGE_DUE.store(true, Ordering::Relaxed);
+    }
+}
+
+pub(crate) fn deliver_shortage() {
+    if IS_SHORTAGE_DUE.load(Ordering::Relaxed)
+        && IS_SHORTAGE_DUE.swap(false, Ordering::Relaxed)
+        && let Some(report) = ON_SHORTAGE.get()
+    {
         report();
     }
 }

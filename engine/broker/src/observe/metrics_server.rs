@@ -148,8 +148,8 @@ fn metrics(node: &Node) -> String {
     stages::put_histograms(&node.stages, &mut out);
     let io = runtime::process_io_counters();
     for (name, about, count) in [
-        ("weir_io_submissions_total", "Operations submitted to io_uring.", io.submissions),
-        ("weir_io_enters_total", "Calls of io_uring_enter.", io.enters),
+        ("weir_io_submissions_total", "Operations submitted to the I/O back end.", io.submissions),
+        ("weir_io_enters_total", "Calls of io_uring_enter or epoll_wait.", io.enters),
         ("weir_io_writes_total", "Writes to files.", io.writes),
         ("weir_io_written_bytes_total", "Bytes of these writes.", io.written_bytes),
         ("weir_io_syncs_total", "Syncs of files, and writes that sync themselves.", io.syncs),
