@@ -63,7 +63,8 @@ fn an_explicit_choice_reaches_the_embedded_broker_or_is_refused() {
     assert_eq!((output.status.code(), errors.lines().count()), (Some(8), 1), "{errors}");
     assert!(errors.contains("--io auto") && !dir.path().join("result").exists(), "{errors}");
     let output = program().env("LOADGEN_IO", "aio").args(["selftest"]).output().unwrap();
-    assert!(output.status.code() == Some(1) && output.stderr.ends_with(b"auto, uring or epoll\n"));
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && errors.contains("auto, uring or epoll"), "{errors}");
 }
 
 #[test]

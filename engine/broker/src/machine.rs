@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// Where a machine has memory that outlives processes.
 const MEMORY_DIR: &str = "/dev/shm";
+/// Below this limit, the broker spends some CPU time to return freed memory at once.
+const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
 
 /// The name of the thread of a shard. Shard 0 runs on the main thread.
@@ -53,6 +55,9 @@ impl Means {
         }
         let host = host_of(config)?;
         let Fitted { shards, pins_threads, warnings } = sizing::fit(config, &host)?;
+        if host.memory_bytes < SCARCE_MEMORY_BYTES {
+            process::return_freed_memory();
+        }
         let mut names: Vec<String> = (1..shards).map(shard_thread).collect();
         names.extend(config.controller.as_ref().map(|_| CONTROLLER_THREAD.to_owned()));
         io_backend::choose(config.io);

@@ -508,10 +508,12 @@ pub(crate) async fn apply(
     let mut owed = notes.appends.iter().filter(owed).peekable();
     let mut written = 0;
     while let Some(first) = owed.next() {
-        // What lies side by side is written at once.
+        // Adjacent appends are written together, up to a size that bounds the memory of a recovery.
+        const WRITE_BYTES: usize = 256 * 1024;
         let mut bytes = first.bytes.to_vec();
         let follows = |bytes: &Vec<u8>, next: &JournaledAppend| {
-            next.at.segment == first.at.segment
+            bytes.len() < WRITE_BYTES
+                && next.at.segment == first.at.segment
                 && next.at.position as usize == first.at.position as usize + bytes.len()
         };
         while let Some(next) = owed.next_if(|next| follows(&bytes, next)) {
