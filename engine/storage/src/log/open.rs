@@ -506,7 +506,9 @@ pub(crate) async fn apply(
     let last = notes.appends.iter().map(|append| append.at.segment).max().unwrap_or(last).max(last);
     let owed = |append: &&JournaledAppend| append.end > synced.offset && append.at.segment == last;
     let mut owed = notes.appends.iter().filter(owed).peekable();
-    let mut written = 0;
+    let end_of =
+        |append: &JournaledAppend| u64::from(append.at.position) + append.bytes.len() as u64;
+    let (mut written, reach) = (0, owed.clone().map(end_of).max().unwrap_or(0));
     while let Some(first) = owed.next() {
         // Adjacent appends are written together, up to a size that bounds the memory of a recovery.
         const WRITE_BYTES: usize = 256 * 1024;
@@ -526,6 +528,8 @@ pub(crate) async fn apply(
         if let Err(at) = is_known {
             bases.insert(at, base);
         }
+        // All space is taken at once or not at all, so that a recovery that cannot finish leaves it for deletions.
+        grow(&file, &path, reach.next_multiple_of(DISK_BLOCK_BYTES as u64)).await?;
         patch(&file, &path, u64::from(first.at.position), &bytes).await?;
         written += bytes.len() as u64;
     }
@@ -535,10 +539,9 @@ pub(crate) async fn apply(
     Ok(written)
 }
 
-/// Writes bytes at any position, leaving what is around them as it is.
-async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
-    let block = DISK_BLOCK_BYTES as u64;
-    let (start, end) = (at / block * block, (at + bytes.len() as u64).next_multiple_of(block));
+/// Extends the file to at least `end` bytes, and returns its previous length.
+async fn grow(file: &File, path: &Path, end: u64) -> Result<u64, StorageError> {
+    assert!(end.is_multiple_of(DISK_BLOCK_BYTES as u64), "files grow by whole blocks");
     let length = length_of(file, path)?;
     if length < end
         && let Err(error) = file.allocate(length, end - length).await
@@ -547,6 +550,14 @@ async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), St
         let _ = file.set_len(length);
         return Err(StorageError::of(path, "fallocate", &error));
     }
+    Ok(length)
+}
+
+/// Writes bytes at any position, leaving what is around them as it is.
+async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), StorageError> {
+    let block = DISK_BLOCK_BYTES as u64;
+    let (start, end) = (at / block * block, (at + bytes.len() as u64).next_multiple_of(block));
+    let length = grow(file, path, end).await?;
     let mut around = vec![0; (end - start) as usize];
     let edges = [start, end - block];
     for &edge in if start == end - block { &edges[..1] } else { &edges[..] } {
