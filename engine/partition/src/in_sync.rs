@@ -166,13 +166,7 @@ impl InSyncReplicas {
         self.in_sync_min = placement.in_sync_min;
         if placement.partition_epoch > self.partition_epoch {
             self.partition_epoch = placement.partition_epoch;
-            let before = std::mem::replace(&mut self.in_sync, placement.in_sync.to_vec());
-            for gone in before.iter().filter(|id| !placement.in_sync.contains(id)) {
-                // Its disk may have failed, or the broker: what it had says nothing before it asks again.
-                if let Some(follower) = self.others.get_mut(gone) {
-                    (follower.end, follower.caught_up_ms) = (None, None);
-                }
-            }
+            self.set_in_sync(placement.in_sync.to_vec());
             self.is_recovering = placement.is_recovering;
             self.proposed = None;
             self.has_given_way = false;
@@ -190,6 +184,18 @@ impl InSyncReplicas {
             follower.registered = registered(*id);
         }
         assert!(!self.others.contains_key(&self.me), "nobody follows itself");
+    }
+
+    /// Replaces the ISR. The position of a removed follower is unknown until it fetches again, because its disk or its
+    /// broker may have failed.
+    fn set_in_sync(&mut self, in_sync: Vec<BrokerId>) {
+        let before = std::mem::replace(&mut self.in_sync, in_sync);
+        for gone in before.iter().filter(|id| !self.in_sync.contains(id)) {
+            if let Some(follower) = self.others.get_mut(gone) {
+                (follower.end, follower.caught_up_ms) = (None, None);
+            }
+        }
+        assert!(!self.others.contains_key(&self.me), "the leader is not its own follower");
     }
 
     /// A follower asks for what comes behind that which it `has`. `fetch` is another number for each request. Whether that
@@ -295,10 +301,14 @@ impl InSyncReplicas {
         assert!(looks < LOOKS_UNTIL_SLOW, "a mark is set anew once it has found somebody");
         let (mut is_waiting, mut has_slow) = (false, false);
         for (id, follower) in &mut self.others {
-            if follower.end.unwrap_or(self.began_at) < mark && self.in_sync.contains(id) {
+            let is_in_sync = self.in_sync.contains(id);
+            // The high watermark also waits for a follower outside the ISR that has recently caught up.
+            let is_awaited = is_in_sync || follower.caught_up_ms.is_some();
+            if follower.end.unwrap_or(self.began_at) < mark && is_awaited {
                 match looks + 1 < LOOKS_UNTIL_SLOW {
                     true => is_waiting = true,
-                    false => follower.slow_for = LOOKS_KEPT_OUT,
+                    false if is_in_sync => follower.slow_for = LOOKS_KEPT_OUT,
+                    false => follower.caught_up_ms = None,
                 }
             }
             has_slow |= follower.slow_for > 0;
@@ -460,7 +470,8 @@ impl InSyncReplicas {
             Decision::Now { partition_epoch, in_sync }
                 if partition_epoch >= self.partition_epoch =>
             {
-                (self.partition_epoch, self.in_sync) = (partition_epoch, in_sync);
+                self.partition_epoch = partition_epoch;
+                self.set_in_sync(in_sync);
                 (self.is_recovering, self.proposed) = (false, None);
             }
             Decision::Refused => self.proposed = None,
@@ -574,6 +585,26 @@ mod tests {
                 assert_eq!(after(&mut replicas, 0), Some(vec![1, 3]));
             } else {
                 assert_eq!(after(&mut replicas, LOOKS_KEPT_OUT), Some(vec![1, 2, 3]));
+            }
+        }
+    }
+
+    #[test]
+    fn a_follower_that_left_the_isr_does_not_delay_the_high_watermark_again() {
+        for fetches_once_more in [false, true] {
+            let mut replicas = leader(&ALL);
+            fetches(&mut replicas, 3, 100, 100, 0);
+            fetches(&mut replicas, 2, 120, 120, 1);
+            assert_eq!(after(&mut replicas, LOOKS_UNTIL_SLOW + 1), Some(vec![1, 2]));
+            let in_sync = ALL[..2].to_vec();
+            replicas.on_decision(5, Decision::Now { partition_epoch: 6, in_sync });
+            if fetches_once_more {
+                fetches(&mut replicas, 3, 120, 120, 2);
+            }
+            fetches(&mut replicas, 2, 150, 150, 3);
+            for look in 0..2 * LOOKS_KEPT_OUT {
+                replicas.look_for_slow();
+                assert_eq!(replicas.all_have(9, LAG_MS), Offset(150), "at look {look}");
             }
         }
     }
