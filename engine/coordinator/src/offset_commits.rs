@@ -258,7 +258,7 @@ impl GroupCoordinator {
             }
             topics.push(OffsetDeleteTopicResponse { name: topic.name.clone(), partitions });
         }
-        self.drop_if_nothing_is_left(&request.group_id);
+        // As in Kafka, a group without offsets remains until the next expiration check, so DeleteGroups still finds it.
         OffsetDeleteResponse { topics, ..Default::default() }
     }
 
@@ -271,7 +271,6 @@ impl GroupCoordinator {
         self.follow_topics(topics);
         self.share_groups_follow(topics);
         self.streams_groups_follow(topics);
-        let mut touched = Vec::new();
         for (id, group) in &mut self.groups {
             let mut gone = std::collections::BTreeSet::new();
             for (topic, partitions) in &group.offsets.by_topic {
@@ -286,11 +285,7 @@ impl GroupCoordinator {
                 group.offsets.remove(&topic, partition);
                 group.pending_offsets.forget_before(&topic, partition, u64::MAX);
                 self.effects.records.push(offset_record(id, &topic, partition, None));
-                touched.push(id.clone());
             }
-        }
-        for id in touched {
-            self.drop_if_nothing_is_left(&id);
         }
     }
 

@@ -110,6 +110,10 @@ impl Transaction {
 
     /// Whether who asks is who has it.
     pub(crate) fn check(&self, producer: Producer) -> Result<(), ErrorCode> {
+        if Some(producer.id) == self.previous_id {
+            // It had this transactional id until its epochs were exhausted.
+            return Err(ErrorCode::ProducerFenced);
+        }
         if producer.id != self.producer.id {
             return Err(ErrorCode::InvalidProducerIdMapping);
         }

@@ -147,6 +147,16 @@ mod tests {
     }
 
     #[test]
+    fn a_producer_whose_id_was_replaced_is_fenced() {
+        let mut one = transaction();
+        let zombie = Producer { epoch: crate::EPOCH_LAST, ..one.producer };
+        one.producer = zombie;
+        one.prepare(true, true, true, ProducerId(8), 77);
+        one.complete(78);
+        assert_eq!(one.check(zombie), Err(model::ErrorCode::ProducerFenced));
+    }
+
+    #[test]
     fn records_read_back_as_written() {
         let mut one = transaction();
         let record = transaction_record("t", Some(&one));

@@ -20,7 +20,7 @@ pub fn topics_of(subscription: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader::new(subscription);
     reader.i16().ok()?;
     let count = reader.count(false).ok()??;
-    (0..count).map(|_| reader.string(false).ok().flatten().map(str::to_owned)).collect()
+    (0..count).map(|_| reader.name(false).ok().flatten().map(str::to_owned)).collect()
 }
 
 /// What a subscription says.
@@ -41,7 +41,7 @@ pub fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
     let version = reader.i16().ok()?;
     let mut read = Subscription::default();
     for _ in 0..reader.count(false).ok()?? {
-        read.topics.push(reader.string(false).ok()??.to_owned());
+        read.topics.push(reader.name(false).ok()??.to_owned());
     }
     // The assignor's own bytes.
     reader.byte_string(false).ok()?;
@@ -53,7 +53,7 @@ pub fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
         reader.i32().ok()?;
     }
     if version >= 3 {
-        read.rack_id = reader.string(false).ok()?.map(str::to_owned);
+        read.rack_id = reader.name(false).ok()?.map(str::to_owned);
     }
     Some(read)
 }
@@ -61,7 +61,7 @@ pub fn read_subscription(bytes: &[u8]) -> Option<Subscription> {
 fn read_partitions(reader: &mut Reader<'_>) -> Option<BTreeMap<String, Vec<i32>>> {
     let mut found = BTreeMap::new();
     for _ in 0..reader.count(false).ok()?? {
-        let topic = reader.string(false).ok()??.to_owned();
+        let topic = reader.name(false).ok()??.to_owned();
         let count = reader.count(false).ok()??;
         let indexes = (0..count).map(|_| reader.i32().ok()).collect::<Option<_>>()?;
         found.insert(topic, indexes);

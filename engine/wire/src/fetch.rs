@@ -139,7 +139,7 @@ impl<'a> FetchRequest<'a> {
             }
         }
         if version >= 11 {
-            request.rack_id = reader.string(flexible)?.unwrap_or_default();
+            request.rack_id = reader.name(flexible)?.unwrap_or_default();
         }
         if version >= 15 {
             reader.tags(true, |tag, field| {
@@ -201,7 +201,7 @@ fn topic_ref<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>, 
     if version >= 13 {
         return reader.topic_id().map(TopicRef::Id);
     }
-    Ok(TopicRef::Name(reader.string(version >= 12)?.ok_or(WireError::Null)?))
+    Ok(TopicRef::Name(reader.name(version >= 12)?.ok_or(WireError::Null)?))
 }
 
 struct Walk<'a> {

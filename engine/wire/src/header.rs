@@ -12,8 +12,8 @@ pub struct RequestHeader<'a> {
     pub version: i16,
     /// What the response repeats.
     pub correlation_id: i32,
-    /// The client's name for itself.
-    pub client_id: Option<&'a str>,
+    /// The client's name for itself, which need not be UTF-8.
+    pub client_id: Option<&'a [u8]>,
 }
 
 impl<'a> RequestHeader<'a> {
@@ -60,7 +60,7 @@ impl<'a> RequestHeader<'a> {
             return Ok((key, header, reader));
         }
         // Even in flexible headers the client id keeps its int16 length.
-        let client_id = reader.string(false)?;
+        let client_id = reader.raw_string(false)?;
         reader.skip_tags(key.is_flexible(version))?;
         Ok((key, Self { api_code, version, correlation_id, client_id }, reader))
     }

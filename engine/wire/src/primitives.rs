@@ -4,6 +4,7 @@ use crate::WireError;
 use model::limits::{DECODE_BYTES_FREE, STRING_BYTES_MAX};
 use model::varint::{put_unsigned, take_unsigned};
 use model::{LeaderEpoch, TopicId, TopicRef};
+use std::borrow::Cow;
 use std::cell::Cell;
 
 /// Which encoding a message uses.
@@ -119,13 +120,41 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// `Count`, also above 32,767 bytes, which could not be written again in every version; `Utf8`.
     pub fn string(&mut self, flexible: bool) -> Result<Option<&'a str>, WireError> {
+        let text = self.raw_string(flexible)?.map(std::str::from_utf8);
+        text.transpose().map_err(|_| WireError::Utf8)
+    }
+
+    /// A string from a client. As in Kafka, U+FFFD replaces bytes that are not UTF-8.
+    ///
+    /// # Errors
+    /// `Count`, also if the replacements make it longer than 32,767 bytes.
+    pub fn lossy_string(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>, WireError> {
+        match self.raw_string(flexible)?.map(String::from_utf8_lossy) {
+            Some(text) if text.len() > STRING_BYTES_MAX => Err(WireError::Count),
+            text => Ok(text),
+        }
+    }
+
+    /// A topic or rack name that is only looked up. One that is not UTF-8 becomes U+FFFD, which names no topic.
+    ///
+    /// # Errors
+    /// `Count`.
+    pub fn name(&mut self, flexible: bool) -> Result<Option<&'a str>, WireError> {
+        Ok(self.raw_string(flexible)?.map(|bytes| std::str::from_utf8(bytes).unwrap_or("\u{fffd}")))
+    }
+
+    /// The bytes of a string, which need not be UTF-8.
+    ///
+    /// # Errors
+    /// `Count`, also above 32,767 bytes.
+    pub fn raw_string(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, WireError> {
         let length =
             if flexible { i64::from(self.unsigned()?) - 1 } else { i64::from(self.i16()?) };
         let Some(length) = self.bounded(length)? else { return Ok(None) };
         if length > STRING_BYTES_MAX {
             return Err(WireError::Count);
         }
-        std::str::from_utf8(self.take(length)?).map(Some).map_err(|_| WireError::Utf8)
+        self.take(length).map(Some)
     }
 
     /// Bytes (int32 or compact length); `None` is null.
@@ -365,9 +394,11 @@ impl Field for Option<String> {
     }
 
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError> {
-        let Some(text) = reader.string(version.flexible)? else { return Ok(None) };
-        charge(allocated(text.len()))?;
-        Ok(Some(text.to_owned()))
+        let Some(text) = reader.lossy_string(version.flexible)? else { return Ok(None) };
+        // Replacing invalid bytes leaves spare capacity.
+        let text = text.into_owned();
+        charge(allocated(text.capacity()))?;
+        Ok(Some(text))
     }
 
     #[cfg(test)]

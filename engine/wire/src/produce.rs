@@ -17,8 +17,7 @@ const TELLS_LEADERS: i16 = 10;
 /// A produce request whose partitions are read as they are iterated.
 #[derive(Clone, Copy)]
 pub struct ProduceRequest<'a> {
-    /// Set by transactional producers only.
-    pub transactional_id: Option<&'a str>,
+    transactional_id: Option<&'a [u8]>,
     /// -1 all, 0 none, 1 leader; anything else is the client's error.
     pub acks: i16,
     /// How long the broker may wait for replicas.
@@ -39,13 +38,21 @@ pub struct ProducePartition<'a> {
 }
 
 impl<'a> ProduceRequest<'a> {
+    /// The id of a transactional producer, decoded as in all other requests.
+    #[must_use]
+    pub fn transactional_id(&self) -> Option<std::borrow::Cow<'a, str>> {
+        self.transactional_id.map(String::from_utf8_lossy)
+    }
+
     /// Reads the head and walks the rest once, so that iterating cannot fail later.
     ///
     /// # Errors
     /// Malformed bytes anywhere in the request.
     pub fn read(mut reader: Reader<'a>, version: i16) -> Result<Self, WireError> {
         let flexible = version >= 9;
-        let transactional_id = reader.string(flexible)?;
+        // This checks the length of the decoded id.
+        { reader }.lossy_string(flexible)?;
+        let transactional_id = reader.raw_string(flexible)?;
         let acks = reader.i16()?;
         let timeout_ms = reader.i32()?;
         let request = Self { transactional_id, acks, timeout_ms, topics: reader, version };
@@ -104,7 +111,7 @@ fn topic_ref<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>, 
     if version >= 13 {
         return reader.topic_id().map(TopicRef::Id);
     }
-    Ok(TopicRef::Name(reader.string(version >= 9)?.ok_or(WireError::Null)?))
+    Ok(TopicRef::Name(reader.name(version >= 9)?.ok_or(WireError::Null)?))
 }
 
 /// What became of one partition's batch.
@@ -328,7 +335,7 @@ mod tests {
             let request = ProduceRequest::read(Reader::new(&ours), version).unwrap();
             let seen: Vec<_> = request.partitions().map(|p| (p.partition, p.records)).collect();
             assert_eq!(seen, batches.map(|(i, b)| (i, Some(b))));
-            assert_eq!((request.acks, request.transactional_id), (-1, None));
+            assert_eq!((request.acks, request.transactional_id()), (-1, None));
 
             let results = [
                 ProduceResult::appended(Offset(7), Offset(1), -1),

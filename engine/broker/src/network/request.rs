@@ -58,6 +58,11 @@ impl Request {
         let id = header.and_then(|(_, header, _)| header.client_id).unwrap_or_default();
         let host =
             self.peer.map_or_else(|| "/unknown".to_owned(), |peer| format!("/{}", peer.ip()));
-        coordinator::Client { id: id.to_owned(), host }
+        let mut id = String::from_utf8_lossy(id).into_owned();
+        // Replacement characters can make it longer than a group's record allows.
+        while id.len() > i16::MAX as usize {
+            id.pop();
+        }
+        coordinator::Client { id, host }
     }
 }

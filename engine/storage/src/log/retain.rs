@@ -94,15 +94,14 @@ impl Log {
                 let next = state.segments.get(index + 1).map(|next| next.base);
                 (u64::from(segment.end), next)
             };
-            let is_active = end.is_none();
             let end = end.unwrap_or_else(|| self.log_end());
             if segment == 0 || end > below {
                 break;
             }
             // The active segment may have grown meanwhile.
             left = left.saturating_sub(segment);
-            // A size limit never takes the active segment: it may be all there is.
-            let too_many = !is_active && retention.bytes.is_some_and(|bytes| left >= bytes);
+            // As in Kafka, a segment is deleted if the rest still reaches the limit. Only a limit of 0 takes the active one.
+            let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
             // What was written lately is not looked into: that costs a read of the segment's index,
             // and producers' timestamps may be wrong.
             let expired = too_old(self.last_write_ms(index))

@@ -139,6 +139,7 @@ fn lag_is_shown_and_offsets_are_moved_only_when_told_to() {
     let output = weir(&broker.address, "group reset-offsets g --to-latest --to-earliest");
     assert_eq!(output.status.code(), Some(2), "one aim at a time");
     done(&broker, "group delete-offsets g --topic t:0");
+    done(&broker, "group delete g");
     assert!(refused(&broker, "group describe g").contains("GROUP_ID_NOT_FOUND"));
     assert!(refused(&broker, "group delete g").contains("GROUP_ID_NOT_FOUND"));
     assert_eq!(json(&broker, "transaction list"), serde_json::json!([]));

@@ -24,6 +24,7 @@ mod overload;
 mod power_cut;
 mod records;
 mod secured;
+mod sequences;
 mod shadow;
 mod share_groups;
 mod slices;

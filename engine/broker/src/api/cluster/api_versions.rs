@@ -48,6 +48,13 @@ fn range_of(topics: Topics<'_>, api: &Api) -> Option<ApiVersion> {
     (min_version <= max_version).then_some(ApiVersion { api_key, min_version, max_version })
 }
 
+/// KIP-511 allows letters and digits, with dots and hyphens between them. Unlike Kafka, Weir also accepts an empty text.
+fn is_valid_software(text: &str) -> bool {
+    let is_separator = |c: char| c == '.' || c == '-';
+    text.trim_matches(is_separator) == text
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || is_separator(c))
+}
+
 /// The response, and the version to encode it in: of versions that are not known the oldest.
 pub(crate) fn handle(
     topics: Topics<'_>,
@@ -62,6 +69,12 @@ pub(crate) fn handle(
         response.error_code = ErrorCode::UnsupportedVersion.code();
         return Ok((0, response));
     }
-    read::<ApiVersionsRequest>(request)?;
+    let asked = read::<ApiVersionsRequest>(request)?;
+    if !is_valid_software(&asked.client_software_name)
+        || !is_valid_software(&asked.client_software_version)
+    {
+        let error_code = ErrorCode::InvalidRequest.code();
+        return Ok((request.version, ApiVersionsResponse { error_code, ..Default::default() }));
+    }
     Ok((request.version, response))
 }

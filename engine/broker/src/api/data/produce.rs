@@ -51,7 +51,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         let refused = vec![ProduceResult::refused(error, None); partitions];
         return Ok(outcome(shard, request, &produce, &refused));
     }
-    let turn = produce.transactional_id.map(|id| shard.turns.take(id.to_owned()));
+    let turn = produce.transactional_id().map(|id| shard.turns.take(id.into_owned()));
     let proofs = match &turn {
         Some(turn) => {
             turn.come().await;
@@ -107,8 +107,8 @@ fn check_transactional(rights: &Rights, produce: &ProduceRequest<'_>) -> Result<
         let first = RecordBatch::split_first(asked.records.unwrap_or_default());
         first.is_ok_and(|(batch, _)| batch.is_transactional())
     };
-    match produce.transactional_id {
-        Some(id) => rights.transactional_id(Operation::Write, id),
+    match produce.transactional_id() {
+        Some(id) => rights.transactional_id(Operation::Write, &id),
         None if rights.are_bounded() && produce.partitions().any(is_transactional) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
@@ -409,7 +409,7 @@ async fn prove_all(
     };
     let joins = version >= JOINS_SINCE_VERSION;
     let client = if joins { ClientVersion::V2 } else { ClientVersion::V1 };
-    prove(shard, produce.transactional_id.unwrap_or_default(), targets, client)
+    prove(shard, &produce.transactional_id().unwrap_or_default(), targets, client)
         .await
         .refusing(&unknown)
 }
