@@ -1,10 +1,11 @@
 //! Tells the controllers in which data directory each replica is (KIP-858): what a disk that fails takes along, others lead
-//! then. So they do with a replica that fails alone, cannot be mended, or leads on a slow disk: it is told as lost.
+//! then. So they do with a replica that fails alone, cannot be mended, or leads on a slow or full disk: it is told as lost.
 
 use crate::cluster::controllers;
-use crate::observe::logging::warning;
+use crate::observe::logging::{info, warning};
+use crate::partitions::hosted_partition::Host;
 use crate::shard::shard::Shard;
-use metadata::image::{MetadataImage, NOBODY};
+use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use runtime::{clock, timer};
 use std::collections::BTreeMap;
@@ -40,7 +41,9 @@ pub(crate) fn is_spare(image: &MetadataImage, id: TopicPartition, me: BrokerId) 
 
 /// Tells it whenever the metadata has it differently, for ever.
 pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
+    let mut were_full = vec![false; shard.homes().len()];
     loop {
+        follow_full_disks(&shard, &mut were_full).await;
         let (image, moves) = (shard.image(), shard.moves.done.get());
         let moved = moved(&shard, &image);
         if !moved.is_empty()
@@ -65,6 +68,38 @@ pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
     }
 }
 
+/// Notices which directories have filled up or have room again, and has every shard look at its replicas there.
+async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) {
+    let mut has_changed = false;
+    for (home, was_full) in shard.homes().iter().zip(were_full) {
+        let path = home.path().display();
+        if *was_full && home.reserve().look_for_space() {
+            info!("{path}: the disk has room again, and its replicas may lead");
+        }
+        let is_full = home.reserve().is_disk_full();
+        if is_full && !*was_full && shard.id() == 0 {
+            warning!(
+                "{path}: the disk is full; other replicas take over its partitions where enough of them are in sync"
+            );
+        }
+        has_changed |= std::mem::replace(was_full, is_full) != is_full;
+    }
+    for to in (0..shard.mailbox.shards()).filter(|to| has_changed && *to != shard.id()) {
+        shard.call(to, |other| async move { other.on_disk_full() }).await;
+    }
+}
+
+/// Whether a replica on a full disk is reported as lost, which keeps it from being elected. A leader hands over if the
+/// other replicas can accept `acks=all` without it, and it stays ineligible unless the partition has no leader.
+fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> bool {
+    if placed.directory_on(me) == Some(LOST) {
+        return placed.leader != NOBODY;
+    }
+    let others = || placed.in_sync.iter().filter(|other| **other != me);
+    let has_heir = others().any(|other| placed.directory_on(*other) != Some(LOST));
+    placed.leader == me && has_heir && others().count() >= topic.in_sync_min
+}
+
 /// Replicas that are in another directory than the controllers know, with theirs. Of a partition that nobody leads nothing
 /// is told: a disk that was replaced has none of its records, and would be taken for one that may lead. Only one that was
 /// told as lost is told as back, if it has records or nobody counts on them.
@@ -75,7 +110,8 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
     let me = shard.node.id();
     let is_at = |hosted: &Rc<crate::partitions::hosted_partition::HostedPartition>| {
         let directory = hosted.log.home().id();
-        let placed = image.by_id.get(&hosted.id.topic_id)?.placed(hosted.id.partition.0)?;
+        let topic = image.by_id.get(&hosted.id.topic_id)?;
+        let placed = topic.placed(hosted.id.partition.0)?;
         let told = placed.directory_on(me);
         if hosted.log.is_offline() {
             // Of a directory that fails the heartbeats tell; but the controllers may take it for another one, after a move.
@@ -90,6 +126,9 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
         }
         if hosted.gives_way() {
             // Only while it leads: then it is told as back, and is in sync again once it has caught up.
+            return (told != Some(LOST)).then_some((hosted.id, LOST));
+        }
+        if hosted.log.home().reserve().is_disk_full() && avoids_leading(topic, placed, me) {
             return (told != Some(LOST)).then_some((hosted.id, LOST));
         }
         let counted_on = [&placed.in_sync, &placed.eligible, &placed.last_eligible];

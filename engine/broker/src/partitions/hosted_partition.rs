@@ -48,6 +48,8 @@ pub(crate) trait Host: 'static {
     fn stages(&self) -> &StageTimes;
     /// Records of a partition were lost to a full or failed disk.
     fn on_lost(self: Rc<Self>, id: TopicPartition);
+    /// A data directory has run out of space.
+    fn on_disk_full(&self);
     /// Who is in sync with a partition is to change, if the controller agrees.
     fn on_proposal(&self, proposed: Proposed);
     /// A partition is to look for slow followers, when that is due next.
@@ -631,6 +633,9 @@ impl HostedPartition {
     fn on_failure(&self, host: &impl Host, failure: &storage::StorageError) {
         if failure.is_passing() {
             self.complain(&format!("appends are refused: {failure}"));
+        }
+        if failure.is_full() && self.log.home().reserve().note_disk_full() {
+            host.on_disk_full();
         }
         self.tell_failure();
         self.leader.borrow_mut().on_unwritten_dropped();

@@ -934,6 +934,11 @@ impl Host for Shard {
         }
     }
 
+    fn on_disk_full(&self) {
+        self.membership.has_failed.set(true);
+        self.membership.changed.notify();
+    }
+
     fn on_proposal(&self, proposed: Proposed) {
         self.membership.proposed.borrow_mut().push(proposed);
         self.membership.changed.notify();

@@ -23,6 +23,8 @@ const KEPT_SHARE: u64 = 4;
 pub struct Reserve {
     path: PathBuf,
     is_held: AtomicBool,
+    /// An append failed for lack of space, and the file system has not had room since.
+    is_disk_full: AtomicBool,
 }
 
 impl Reserve {
@@ -31,7 +33,35 @@ impl Reserve {
     pub fn of(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
         let found = File::open(&path, OpenOptions::default()).and_then(|file| file.len());
-        Self { path, is_held: AtomicBool::new(found.is_ok_and(|bytes| bytes > 0)) }
+        let is_held = AtomicBool::new(found.is_ok_and(|bytes| bytes > 0));
+        Self { path, is_held, is_disk_full: AtomicBool::default() }
+    }
+
+    /// Records that an append failed for lack of space. Returns whether the disk was not known to be full.
+    pub fn note_disk_full(&self) -> bool {
+        assert!(self.path.parent().is_some(), "the reserve is in a directory");
+        !self.is_disk_full.swap(true, Ordering::Relaxed)
+    }
+
+    /// Whether the disk is known to be full.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.is_disk_full.load(Ordering::Relaxed)
+    }
+
+    /// Clears `is_disk_full` once twice the size of the reserve is free. Returns whether it did.
+    pub fn look_for_space(&self) -> bool {
+        let has_room = || self.sizes().is_ok_and(|(bytes, free)| free >= 2 * bytes);
+        self.is_disk_full() && has_room() && self.is_disk_full.swap(false, Ordering::Relaxed)
+    }
+
+    /// The size of the reserve on this file system, and the free bytes.
+    fn sizes(&self) -> std::io::Result<(u64, u64)> {
+        let (all, free) = fs::space(self.path.parent().unwrap_or(Path::new(".")))?;
+        let bytes = (u64::try_from(all).unwrap_or(0) / SHARE).clamp(BYTES_MIN, BYTES_MAX);
+        let bytes = bytes.next_multiple_of(4096);
+        assert!((BYTES_MIN..=BYTES_MAX).contains(&bytes), "a reserve within its limits");
+        Ok((bytes, u64::try_from(free).unwrap_or(0)))
     }
 
     /// Whether there is something to give up.
@@ -49,12 +79,8 @@ impl Reserve {
             return Ok(true);
         }
         let failed = |what| move |error: std::io::Error| StorageError::of(&self.path, what, &error);
-        let dir = self.path.parent().unwrap_or(Path::new("."));
-        let (all, free) = fs::space(dir).map_err(failed("stat"))?;
-        let bytes = (u64::try_from(all).unwrap_or(0) / SHARE).clamp(BYTES_MIN, BYTES_MAX);
-        let bytes = bytes.next_multiple_of(4096);
-        assert!((BYTES_MIN..=BYTES_MAX).contains(&bytes), "a reserve within its limits");
-        if u64::try_from(free).unwrap_or(0) < 2 * bytes {
+        let (bytes, free) = self.sizes().map_err(failed("stat"))?;
+        if free < 2 * bytes {
             return Ok(false);
         }
         let taken = async {
