@@ -89,8 +89,8 @@ impl InternalTopic {
     #[must_use]
     pub fn among(&self, brokers: usize) -> (i16, Option<i64>) {
         let copies = i16::try_from(brokers).unwrap_or(i16::MAX).clamp(self.copies_min, self.copies);
-        // With more than there are nothing could ever be written.
-        (copies, self.in_sync_min.map(|min| min.min(i64::from(copies))))
+        // A lowered value would stay on the topic after the cluster has grown, so the topic inherits the cluster's instead.
+        (copies, self.in_sync_min.filter(|min| *min <= i64::from(copies)))
     }
 }
 

@@ -51,6 +51,19 @@ const OF_BROKERS: &[TopicSetting] = &[
     },
 ];
 
+/// One warning for each setting from a file or flag that a different cluster-wide dynamic value overrides.
+#[must_use]
+pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
+    let warning = |(name, value): (&String, &String)| {
+        let dynamic = in_force.get(name).filter(|dynamic| *dynamic != value)?;
+        Some(format!(
+            "{name}={value} is configured, but the cluster-wide value {dynamic} is in force; to change it, run: \
+             weir config set broker \"\" {name}={value}"
+        ))
+    };
+    configured.iter().filter_map(warning).collect()
+}
+
 /// The setting of this name that such a resource has.
 ///
 /// # Errors
@@ -62,7 +75,9 @@ pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting
             let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name));
             let found = of_topics.or_else(|| OF_BROKERS.iter().find(|set| set.name == name));
             found.ok_or_else(|| {
-                format!("{name} comes from the broker's file and flags, and changes with a restart")
+                format!(
+                    "{name} is not a dynamic broker setting; if `weir serve --help` lists it, it changes with a restart"
+                )
             })
         }
         _ => topic_settings::setting(name),

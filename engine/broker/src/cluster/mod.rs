@@ -12,6 +12,7 @@ pub(crate) mod forward_configs;
 mod in_sync;
 mod member;
 mod observer;
+mod overridden;
 pub(crate) mod peers;
 mod producer_ids;
 mod registration;
@@ -71,6 +72,7 @@ pub(crate) async fn until_unfenced(shard: &Shard, member: &Member) -> Result<(),
         return Ok(());
     }
     member.until(|member| member.is_unfenced.get()).await?;
+    overridden::reconcile(shard).await;
     // It leads by then what nobody else can lead: clients find it ready.
     forward::catch_up(shard).await;
     info!("broker {} of cluster {} serves", shard.node.id(), shard.node.cluster_id());

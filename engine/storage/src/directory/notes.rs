@@ -13,6 +13,8 @@ pub const MEMBER_OF: &str = "member-of";
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
 /// How far the cluster's metadata was committed when the broker last did what it says.
 pub const METADATA_SEEN: &str = "metadata-seen";
+/// The `min.insync.replicas` with which the node was last started.
+pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
 
 /// What a note says. One directory that has it is enough: others may be new.
 ///
