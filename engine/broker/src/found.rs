@@ -48,8 +48,8 @@ pub(crate) async fn check_owner(
     }
     match (known, &config.shadow) {
         (Some(cluster_id), None) => Err(format!(
-            "{first} is a copy of cluster {cluster_id}: give weir.shadow.of to go on copying; to let it take writes \
-             from now on, remove the file {COPY_OF} from each directory of log.dirs"
+            "{first} is a copy of cluster {cluster_id}, as its file {COPY_OF} records: give weir.shadow.of to go on copying; to let it accept writes, \
+             run `weir promote` on all directories of log.dirs"
         )),
         (None, Some(shadow)) if !found.catalog.topics.is_empty() => Err(format!(
             "{first} has topics of its own, and cannot become a copy of {} (weir.shadow.of): give an empty directory",

@@ -1,6 +1,6 @@
 //! A connection to a broker as a Kafka client has it: negotiated versions, who one is, frames both ways.
 
-use crate::reach::{connect, said, within};
+use crate::reach::{connect, connect_at, said, within};
 use crate::sasl::{Credentials, Exchange};
 use crate::settings::{Known, Settings};
 use model::ErrorCode;
@@ -9,6 +9,7 @@ use runtime::clock::{self, Nanos};
 use runtime::random;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
@@ -52,12 +53,36 @@ impl Connection {
     /// It cannot be reached, does not speak the protocol, or one side does not accept the other.
     pub async fn open(address: &str, settings: &Settings) -> Result<Self, String> {
         // Rare, and large: who may have to connect does not hold the memory for it all the time.
-        Box::pin(Self::open_now(address, settings)).await
+        Box::pin(Self::open_now(address, None, settings)).await
     }
 
-    async fn open_now(address: &str, settings: &Settings) -> Result<Self, String> {
-        let cannot = |why: String| format!("cannot reach broker {address}: {why}");
-        let stream = connect(address, settings.security.tls().as_ref()).await.map_err(cannot)?;
+    /// Connects to `at`, one of the addresses to which the HOST:PORT in `address` resolves.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub async fn open_at(
+        address: &str,
+        at: SocketAddr,
+        settings: &Settings,
+    ) -> Result<Self, String> {
+        Box::pin(Self::open_now(address, Some(at), settings)).await
+    }
+
+    async fn open_now(
+        address: &str,
+        at: Option<SocketAddr>,
+        settings: &Settings,
+    ) -> Result<Self, String> {
+        let cannot = |why: String| match at {
+            Some(at) => format!("cannot reach {at}: {why}"),
+            None => format!("cannot reach broker {address}: {why}"),
+        };
+        let tls = settings.security.tls();
+        let stream = match at {
+            Some(at) => connect_at(address, vec![at], tls.as_ref()).await,
+            None => connect(address, tls.as_ref()).await,
+        };
+        let stream = stream.map_err(cannot)?;
         let mut pool = ReceivePool::new(RECEIVE_CHUNK_BYTES, 4);
         let mut connection = Self {
             socket: Rc::new(stream),

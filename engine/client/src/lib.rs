@@ -19,6 +19,7 @@ pub use cluster::{
 };
 pub use connection::{Connection, receive_frame};
 pub use http::http_get;
+pub use names::addresses_of;
 pub use reach::{is_refused, listens, within};
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};

@@ -20,7 +20,7 @@ thread_local! {
 ///
 /// # Errors
 /// The host is not known, or nobody answers who could know it.
-pub(crate) async fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
+pub async fn addresses_of(address: &str) -> Result<Vec<SocketAddr>, String> {
     if let Ok(address) = address.parse() {
         return Ok(vec![address]);
     }
@@ -59,9 +59,14 @@ mod tests {
         let found = runtime.block_on(async {
             let known: SocketAddr = "10.1.2.3:9092".parse().unwrap();
             let gone = "gone.invalid:9092";
-            let unknown = resolve(gone).await;
+            let unknown = addresses_of(gone).await;
             KNOWN.with_borrow_mut(|all| all.insert(gone.to_owned(), vec![known]));
-            (resolve("localhost:7").await, resolve("[::1]:7").await, unknown, resolve(gone).await)
+            (
+                addresses_of("localhost:7").await,
+                addresses_of("[::1]:7").await,
+                unknown,
+                addresses_of(gone).await,
+            )
         });
         let (local, address, unknown, gone) = found.unwrap();
         assert!(local.unwrap().iter().all(|found| found.ip().is_loopback() && found.port() == 7));

@@ -1,6 +1,6 @@
 //! Reaching somebody at an address: connected, with TLS if that is asked for, and what to do if not.
 
-use crate::names::resolve;
+use crate::names::addresses_of;
 use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
 use runtime::{clock, timer};
@@ -8,6 +8,7 @@ use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, ClientConnection};
 use std::cell::RefCell;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,18 @@ pub(crate) async fn connect(
     address: &str,
     tls: Option<&Arc<ClientConfig>>,
 ) -> Result<Stream, String> {
-    let resolved = resolve(address).await?;
+    connect_at(address, addresses_of(address).await?, tls).await
+}
+
+/// Connects to the first of `resolved` that responds. TLS verifies the host in `address`.
+///
+/// # Errors
+/// Why the last of them did not respond.
+pub(crate) async fn connect_at(
+    address: &str,
+    resolved: Vec<SocketAddr>,
+    tls: Option<&Arc<ClientConfig>>,
+) -> Result<Stream, String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let mut last = "no address".to_owned();
@@ -58,7 +70,7 @@ pub async fn listens(address: &str) -> bool {
 
 /// Whether the machine at HOST:PORT is there and says that no process listens: the one that did has ended.
 pub async fn is_refused(address: &str) -> bool {
-    let Ok(resolved) = resolve(address).await else { return false };
+    let Ok(resolved) = addresses_of(address).await else { return false };
     for socket_address in resolved {
         let connected = within(CONNECT_TIMEOUT, Socket::connect(socket_address)).await;
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;

@@ -39,6 +39,21 @@ pub struct Defaults {
     pub balance_every_ms: Option<u64>,
 }
 
+impl Defaults {
+    /// The defaults of a tool that changes the log of a stopped controller, and creates no topics.
+    #[must_use]
+    pub fn offline() -> Self {
+        let on_broker = SettingValues::new();
+        Self {
+            partitions: 1,
+            replication_factor: 1,
+            on_broker,
+            session_ms: 0,
+            balance_every_ms: None,
+        }
+    }
+}
+
 /// What a broker last said.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heard {

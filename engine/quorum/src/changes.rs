@@ -1,7 +1,7 @@
 //! Who votes changes, one controller at a time, once the active one has it committed (KIP-853).
 
+use crate::discovery::settings;
 use crate::fetches::check_cluster;
-use crate::formation::settings;
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, key};
 use client::{Connection, within};

@@ -1,7 +1,7 @@
 //! What a controller says of its cluster's controllers to whoever asks, also while it has found none.
 
+use crate::discovery::CONTROLLERS;
 use crate::fetches::METADATA_PARTITION;
-use crate::formation::CONTROLLERS;
 use crate::node::{Node, Seen};
 use crate::voters::VoterAt;
 use model::{ErrorCode, TopicId};
@@ -98,7 +98,12 @@ pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuor
         voters.iter().any(|voter| (voter.id, voter.directory_id) == (id, directory_id))
     };
     let current_voters = voters.iter().map(voter).collect();
-    let observers = seen.iter().filter(|((id, directory_id), _)| !votes(*id, *directory_id));
+    // As in Kafka, the broker of a combined node is not listed beside its voter.
+    let is_combined = |id: i32, directory_id: TopicId| {
+        directory_id == TopicId::ZERO && voters.iter().any(|voter| voter.id == id)
+    };
+    let observers =
+        seen.iter().filter(|((id, disk), _)| !votes(*id, *disk) && !is_combined(*id, *disk));
     let observers = match node.cluster_id().is_empty() {
         true => node.founders.borrow().iter().map(|id| replica(*id, TopicId::ZERO, None)).collect(),
         false => observers.map(|((id, disk), seen)| replica(*id, *disk, Some(seen))).collect(),
@@ -114,8 +119,10 @@ pub(crate) fn quorum(node: &Node, asked: &DescribeQuorumRequest) -> DescribeQuor
         current_voters,
         observers,
     };
-    if !votes(me.id, me.directory_id) {
-        voters.push(me);
+    // The log may still record an old address of this controller.
+    match voters.iter_mut().find(|voter| voter.id == me.id) {
+        Some(logged) => *logged = me,
+        None => voters.push(me),
     }
     let listens = |voter: VoterAt| QuorumNode {
         node_id: voter.id,

@@ -3,26 +3,20 @@
 //! The node with the lowest id gives the cluster its id, and only once everybody was there and has found the same others. So no two
 //! clusters begin where one was meant. Whoever comes later has the log, and votes once that says so.
 
+use crate::discovery::{Found, Survey, ask, survey};
 use crate::files::LOG_DIR;
 use crate::kept;
-use crate::node::{self, Node, now_ms};
+use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, keys};
-use client::{Connection, Settings, within};
 use consensus::{Kept, Voter};
-use model::TopicId;
 use runtime::{random, timer};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
-use wire::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
-};
 
-/// Asks for controllers, not for brokers.
-pub(crate) const CONTROLLERS: i8 = 2;
-const PATIENCE: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
 const TELL_EVERY_MS: u64 = 10_000;
+/// A new cluster waits this long for a service name to list more controllers.
+const DNS_SETTLES_MS: u64 = 8_000;
 
 /// Makes the node one of its cluster: again, or for the first time.
 ///
@@ -55,86 +49,21 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     Ok(())
 }
 
-/// How controllers reach each other.
-pub(crate) fn settings(node: &Node) -> Settings {
-    settings_of(&node.settings)
-}
-
-fn settings_of(own: &node::Settings) -> Settings {
-    Settings {
-        answer_within: Some(PATIENCE),
-        security: Arc::clone(&own.to_controllers),
-        ..Settings::plaintext(&format!("weir-controller-{}", own.node_id))
-    }
-}
-
-/// What another controller says of itself and the others.
-pub(crate) struct Found {
-    pub(crate) cluster_id: String,
-    /// Its own id, if it is active and knows what is committed.
-    pub(crate) active_as: Option<i32>,
-    pub(crate) voters: Vec<VoterAt>,
-    /// The ids of those with whom it would begin a cluster, once it has found them all.
-    founders: Vec<i32>,
-}
-
-impl Found {
-    /// The cluster and its voters, for a node with a disk that nobody knows: it must not take itself for who has voted before.
-    pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
-        let mut voters = self.voters.clone();
-        voters.retain(|voter| voter.id != node_id || voter.directory_id != TopicId::ZERO);
-        (self.cluster_id.clone(), voters)
-    }
-}
-
-/// `None`: it does not answer soon.
-pub(crate) async fn ask(own: &node::Settings, server: &str) -> Option<Found> {
-    within(PATIENCE, describe(own, server)).await?.ok()
-}
-
-async fn describe(own: &node::Settings, server: &str) -> Result<Found, String> {
-    let mut connection = Connection::open(server, &settings_of(own)).await?;
-    let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
-    if cluster.error_code != 0 {
-        return Err(cluster.error_message.unwrap_or_default());
-    }
-    // Of a controller of Apache Kafka only the one that leads answers this.
-    let asked = DescribeQuorumRequest::of_metadata();
-    let quorum: DescribeQuorumResponse = connection.ask(&asked).await.unwrap_or_default();
-    let told = quorum.metadata().map_or(&[][..], |told| &told.current_voters);
-    let directory = |id: i32| {
-        let one = told.iter().find(|one| one.replica_id == id);
-        one.map_or(TopicId::ZERO, |one| one.replica_directory_id)
-    };
-    let voters = cluster.brokers.into_iter().map(|one| VoterAt {
-        id: one.broker_id,
-        directory_id: directory(one.broker_id),
-        host: one.host,
-        port: one.port as u16,
-    });
-    let active = quorum.metadata().filter(|told| told.error_code == 0 && told.high_watermark >= 0);
-    let active_as = active.map(|told| told.leader_id);
-    let found = quorum.metadata().map_or(&[][..], |told| &told.observers);
-    let founders = found.iter().map(|one| one.replica_id).collect();
-    Ok(Found { cluster_id: cluster.cluster_id, active_as, voters: voters.collect(), founders })
-}
-
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.
 async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
     if node.settings.servers.is_empty() {
         return begin(node, vec![node.me()]).map(Some);
     }
     let mut tell_at = now_ms() + TELL_EVERY_MS;
+    let settled_at = now_ms() + DNS_SETTLES_MS;
+    // A service name that shows fewer controllers than a cluster is meant to have may not list all of them yet.
+    let expected = usize::try_from(node.settings.defaults.replication_factor).unwrap_or(0).max(2);
     while !node.is_stopping() {
-        let (mut found, mut missing) = (Vec::new(), Vec::new());
-        for server in &node.settings.servers {
-            match ask(&node.settings, server).await {
-                Some(told) => found.push(told),
-                None => missing.push(server.as_str()),
-            }
-        }
-        if let Some((cluster_id, voters)) = decide(node, &found)? {
+        let Survey { found, missing, may_grow } = survey(node).await;
+        let is_self = |told: &Found| told.voters.first() == Some(&node.me());
+        let is_partial = found.len() < expected || !found.iter().any(is_self);
+        let is_complete = missing.is_empty() && !(may_grow && is_partial && now_ms() < settled_at);
+        if let Some((cluster_id, voters)) = decide(node, &found, is_complete)? {
             let ids: Vec<String> = voters.iter().map(|one| one.id.to_string()).collect();
             node.info(&format!("the controllers of cluster {cluster_id} are {}", ids.join(", ")));
             return Ok(Some((cluster_id, voters)));
@@ -166,14 +95,18 @@ fn disagrees<'f>(node: &Node, found: &'f [Found]) -> Option<(i32, &'f [i32])> {
 }
 
 /// The cluster and its voters, by what all have told; `None`: not yet.
-fn decide(node: &Node, found: &[Found]) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+fn decide(
+    node: &Node,
+    found: &[Found],
+    is_complete: bool,
+) -> Result<Option<(String, Vec<VoterAt>)>, String> {
     let me = node.me();
     let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
     let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
     if let Some(cluster) = clusters.clone().find(is_own) {
         return Ok(Some(cluster.joined_by(me.id)));
     }
-    if found.len() < node.settings.servers.len() {
+    if !is_complete {
         return Ok(None);
     }
     if let Some(other) = clusters.next() {

@@ -8,6 +8,7 @@ mod batches;
 mod changes;
 mod damage;
 mod describe;
+mod discovery;
 mod disk;
 mod fetches;
 mod files;

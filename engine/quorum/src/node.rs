@@ -9,6 +9,7 @@ use access::guard::Guard;
 use client::Security;
 use consensus::{Kept, LogEnd, Voter};
 use controller::{Controller, Defaults};
+use metadata::alterations::{RESOURCE_BROKER, overridden_settings};
 use model::{ErrorCode, TopicId};
 use runtime::clock;
 use runtime::notify::Notify;
@@ -30,6 +31,8 @@ pub type Tell = Arc<dyn Fn(bool, &str) + Send + Sync>;
 pub struct Settings {
     /// Its `node.id`.
     pub node_id: i32,
+    /// Whether the process is also a broker, which reports overridden settings itself.
+    pub is_broker: bool,
     /// Where its log is.
     pub dir: PathBuf,
     /// The name of the listener for controllers.
@@ -122,6 +125,8 @@ pub(crate) struct Node {
     pub(crate) founders: RefCell<Vec<i32>>,
     /// A controller that has said itself where it is: the log may say something else, or nothing.
     heard_at: RefCell<Option<VoterAt>>,
+    /// Voters as the log records them, each with the different address at which it was found.
+    relocated: RefCell<BTreeMap<VoterAt, VoterAt>>,
     pub(crate) changed: Notify,
     pub(crate) visitors: Visitors,
 }
@@ -151,6 +156,7 @@ impl Node {
             seen: RefCell::default(),
             founders: RefCell::default(),
             heard_at: RefCell::default(),
+            relocated: RefCell::default(),
             changed: Notify::default(),
         }
     }
@@ -199,7 +205,21 @@ impl Node {
     pub(crate) fn peers(&self) -> Vec<VoterAt> {
         let (_, mut voters) = self.voters();
         voters.retain(|voter| voter.id != self.settings.node_id);
-        voters
+        let relocated = self.relocated.borrow();
+        voters.into_iter().map(|voter| relocated.get(&voter).cloned().unwrap_or(voter)).collect()
+    }
+
+    /// Uses the current address of a voter for as long as the log records its old one.
+    pub(crate) fn relocate(&self, current: VoterAt) {
+        let is_it = |voter: &VoterAt| voter.key().is(&current.key());
+        let Some(logged) = self.voters().1.into_iter().find(is_it) else { return };
+        let current = VoterAt { directory_id: logged.directory_id, ..current };
+        let before = self.relocated.borrow_mut().insert(logged.clone(), current.clone());
+        if current != *before.as_ref().unwrap_or(&logged) {
+            let (id, from, to) = (current.id, logged.address(), current.address());
+            self.info(&format!("controller {id} has moved from {from} to {to}"));
+            self.changed.notify();
+        }
     }
 
     /// Where a controller is, if that is known.
@@ -284,6 +304,11 @@ impl Node {
         if begins && self.settings.brings {
             // In one batch with what every cluster begins with: all of it, or nothing.
             controller.begin_with(self.handle.brought.get().cloned().unwrap_or_default());
+        }
+        if !self.settings.is_broker {
+            let in_force = controller.state().set_on(RESOURCE_BROKER, "");
+            let overridden = overridden_settings(&self.settings.defaults.on_broker, &in_force);
+            overridden.iter().for_each(|line| self.warn(line));
         }
         *self.active.borrow_mut() = Some((epoch, controller));
         self.info(&format!("this controller is active in epoch {epoch}"));

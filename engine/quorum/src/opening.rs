@@ -3,8 +3,8 @@
 //! Who has lost records or a promise must not vote as who it was. It becomes a new disk, which copies the log and takes the
 //! place of the old one (`place`).
 
+use crate::discovery::{self, Found};
 use crate::files::Files;
-use crate::formation::{self, Found};
 use crate::kept::{self, Identity, Read};
 use crate::log::Log;
 use crate::node::{Handle, Settings, now_ms};
@@ -89,7 +89,7 @@ async fn until_others_decide(
     let mut tell_at = now_ms() + TELL_EVERY_MS;
     while !handle.stop.load(Ordering::Relaxed) {
         for server in others.clone() {
-            let found = formation::ask(settings, &server).await;
+            let found = discovery::ask(settings, &server).await;
             let is_own = |found: &Found| cluster_id.iter().all(|own| *own == found.cluster_id);
             let Some(found) = found.filter(is_own) else { continue };
             // By its own word: a follower may name one that is gone.

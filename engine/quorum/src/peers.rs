@@ -1,7 +1,7 @@
 //! What a controller asks of the others: votes, to be followed, and the log.
 
+use crate::discovery::settings;
 use crate::fetches::{ANSWER_WITHIN, METADATA_PARTITION, fetch_snapshot};
-use crate::formation::settings;
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, address_of};
 use client::{Connection, is_refused};

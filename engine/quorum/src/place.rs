@@ -2,7 +2,7 @@
 //! and lost it with its disk.
 
 use crate::changes;
-use crate::formation::settings;
+use crate::discovery::{locate_voters, settings};
 use crate::kept::fresh_id;
 use crate::node::{Node, now_ms};
 use crate::peers::vote_of;
@@ -32,12 +32,17 @@ const TELL_EVERY_MS: u64 = 30_000;
 /// do not know any more, are not.
 pub(crate) async fn look_for_leader(node: Rc<Node>) {
     let patience = Duration::from_millis(node.settings.fetch_timeout_ms / 4).max(LOOK_EVERY);
-    let mut taken_since = None;
+    let (mut taken_since, mut led_at) = (None, now_ms());
     while !node.is_stopping() {
         timer::sleep(patience).await;
         if node.leader().0 >= 0 {
-            taken_since = None;
+            (taken_since, led_at) = (None, now_ms());
             continue;
+        }
+        if now_ms() > led_at + node.settings.fetch_timeout_ms {
+            // An election that takes this long may be sending its requests to old addresses.
+            led_at = now_ms();
+            locate_voters(&node).await;
         }
         let own = node.me().address();
         let mut all: Vec<String> = node.peers().iter().map(VoterAt::address).collect();

@@ -492,6 +492,11 @@ async fn begin_epoch(node: &Node, asked: &BeginQuorumEpochRequest) -> BeginQuoru
     if let Err(error) = check_cluster(node, asked.cluster_id.as_ref()) {
         return BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() };
     }
+    if asked.voter_id >= 0 && asked.voter_id != node.settings.node_id {
+        // This controller has taken over the address of another voter.
+        let error_code = ErrorCode::InvalidVoterKey.code();
+        return BeginQuorumEpochResponse { error_code, ..Default::default() };
+    }
     if let Some(told) = asked.topics.iter().flat_map(|topic| &topic.partitions).next() {
         let (leader, epoch) = (NodeId(told.leader_id), told.leader_epoch);
         if let Some(at) = asked.leader_endpoints.first().filter(|_| epoch >= node.leader().1) {

@@ -1,6 +1,6 @@
 //! The command line of `weir`.
 
-use crate::{admin, properties, tools};
+use crate::{admin, properties, recovery, tools};
 use broker::config::{Config, SETTINGS, pairs_of_toml};
 use broker::observe::logging;
 use broker::server;
@@ -27,7 +27,7 @@ fn command() -> Command {
         .subcommand(serve_command())
         .subcommand(inspect_command())
         .subcommand(repair_command())
-        .subcommand(decide_alone_command())
+        .subcommands(recovery::commands())
         .subcommand(completion);
     admin::augment(command)
 }
@@ -134,29 +134,6 @@ fn repair_command() -> Command {
                 )
 }
 
-fn decide_alone_command() -> Command {
-    Command::new("decide-alone")
-        .about("Have one controller decide alone, where the majority of them is gone for good")
-        .long_about(
-            "Looks at what a stopped controller has of the cluster's metadata, and tells who else votes and what may be \
-             lost. With --execute it decides alone from its next start on; others can be given a vote then. Refuses while \
-             any of the others answers.",
-        )
-        .arg(
-            Arg::new("execute")
-                .long("execute")
-                .action(ArgAction::SetTrue)
-                .help("Do it; otherwise it is only told what would come of it"),
-        )
-        .arg(
-            Arg::new("dir")
-                .value_name("DIR")
-                .required(true)
-                .value_parser(clap::value_parser!(PathBuf))
-                .help("The controller's metadata.log.dir, or else the one of its log.dirs that has __cluster_metadata-0"),
-        )
-}
-
 /// Runs the program with these arguments. Exit codes: 0 done or stopped as asked, 1 could not start
 /// or go on, or the cluster refused, 2 wrong usage or settings, 3 damage found (`inspect`, `repair`).
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -188,10 +165,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
             };
             return tools::repair(&dirs, &only, give_up);
         }
-        ("decide-alone", args) => {
-            let dir: &PathBuf = args.get_one("dir").expect("clap requires it");
-            return tools::decide_alone(dir, args.get_flag("execute"));
-        }
+        (name @ ("decide-alone" | "rejoin" | "promote"), args) => return recovery::run(name, args),
         ("completion", args) => {
             let shell: Shell = *args.get_one("shell").expect("clap requires it");
             let mut script = Vec::new();
@@ -230,9 +204,21 @@ fn run(args: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// The settings of a file that is TOML whatever its name. Quotes or a table header tell it from a properties file, which
+/// would keep the quotes as part of the value.
+fn toml_with_quotes(bytes: &[u8]) -> Option<Vec<(String, String)>> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+    let is_toml = lines.any(|line| line.starts_with('[') || line.contains(['"', '\'']));
+    pairs_of_toml(text).ok().filter(|_| is_toml)
+}
+
 fn pairs_of_file(file: &str) -> Result<Vec<(String, String)>, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     if Path::new(file).extension().is_some_and(|extension| extension == "properties") {
+        if let Some(pairs) = toml_with_quotes(&bytes) {
+            return Ok(pairs);
+        }
         let read = properties::read(&bytes)?;
         if !read.ignored.is_empty() {
             let names = read.ignored.join(", ");

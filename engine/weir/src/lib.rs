@@ -6,6 +6,7 @@
 mod admin;
 pub mod cli;
 mod properties;
+mod recovery;
 mod tools;
 
 /// The abbreviated commit that this program was built from, or `unknown`.

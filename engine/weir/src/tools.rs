@@ -1,23 +1,18 @@
-//! `weir inspect`, `weir repair` and `weir decide-alone`: data directories of stopped nodes.
+//! `weir inspect` and `weir repair`: data directories of stopped nodes.
 
-use client::{listens, within};
 use model::{TopicId, TopicName, TopicPartition};
-use quorum::Survivor;
 use runtime::{Io, Runtime};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
 use storage::tools::repair::{Examined, GivenUp, examine, mend, quarantine_kept};
 use storage::{LeftTails, StorageError};
 
 const DAMAGED: u8 = 3;
-/// A controller that is there does so.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
 
 macro_rules! say {
     ($($arg:tt)*) => {
@@ -25,12 +20,13 @@ macro_rules! say {
         let _ = writeln!(std::io::stdout(), $($arg)*);
     };
 }
+pub(crate) use say;
 
-fn complain(what: impl std::fmt::Display) {
+pub(crate) fn complain(what: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "weir: {what}");
 }
 
-fn on_runtime<T>(body: impl Future<Output = T>) -> Option<T> {
+pub(crate) fn on_runtime<T>(body: impl Future<Output = T>) -> Option<T> {
     match Runtime::new(Io::Epoll) {
         Ok(runtime) => Some(runtime.block_on(body).expect("only the twin stops")),
         Err(error) => {
@@ -93,58 +89,6 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>
         Some(Ok(true)) => ExitCode::from(DAMAGED),
         Some(Err(error)) => {
             complain(error);
-            ExitCode::FAILURE
-        }
-        None => ExitCode::FAILURE,
-    }
-}
-
-/// Tells what one controller knows where the others are gone; has it decide alone if told to.
-pub(crate) fn decide_alone(dir: &Path, execute: bool) -> ExitCode {
-    let done = on_runtime(async {
-        let survivor = Survivor::open(dir).await?;
-        let (node_id, (epoch, offset)) = (survivor.node_id(), survivor.end());
-        say!(
-            "controller {node_id} of cluster {} has the metadata up to offset {offset}, epoch {epoch}",
-            survivor.cluster_id()
-        );
-        let others = survivor.others();
-        if let Some(why) = survivor.damage() {
-            say!("{why}; it can only go on from what is whole");
-        } else if others.is_empty() {
-            say!("it is the only one that votes: start it");
-            return Ok(());
-        }
-        for (id, address) in &others {
-            // Whatever it speaks: one that asks for TLS is there, too.
-            if within(ANSWERS_WITHIN, listens(address)).await == Some(true) {
-                return Err(format!(
-                    "controller {id} votes, too, and answers at {address}: it is not gone; if it is to be given up, stop it first"
-                ));
-            }
-            say!("controller {id} votes, too, and does not answer at {address}");
-        }
-        say!(
-            "\nWhat was decided behind offset {offset} is lost: topics, settings, and which copies were in sync, for which \
-             acknowledged records may be lost, too. If another one of them is left, see which has the higher epoch and offset."
-        );
-        if !execute {
-            say!("Nothing was changed. --execute has controller {node_id} decide alone.");
-            return Ok(());
-        }
-        survivor.decide_alone().await?;
-        say!(
-            "Controller {node_id} decides alone from now on. Start it, and then the brokers anew. Where no copy in sync is left a \
-             partition has no leader (weir cluster partitions --offline): weir cluster elect-leaders --unclean TOPIC has a copy lead \
-             that is left. Remove __cluster_metadata-0 from whatever comes back of the other controllers before they start; then \
-             give them votes: weir cluster add-controller HOST:PORT"
-        );
-        Ok::<_, String>(())
-    });
-    match done {
-        Some(Ok(())) => ExitCode::SUCCESS,
-        Some(Err(why)) => {
-            complain(why);
             ExitCode::FAILURE
         }
         None => ExitCode::FAILURE,

@@ -31,6 +31,7 @@ fn settings(
 ) -> Settings {
     Settings {
         node_id: config.node_id.0,
+        is_broker: config.member.is_some(),
         dir: here.dir.clone(),
         listener: here.listener.name.clone(),
         host: at.host,

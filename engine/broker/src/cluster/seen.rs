@@ -70,8 +70,8 @@ impl Seen {
     fn explain(self) -> String {
         format!(
             "this broker has seen their metadata up to offset {}, in epoch {}. If their log is an older copy, bring back the \
-             latest. Then remove the file {METADATA_SEEN} from each of log.dirs: the broker goes on, and removes the topics and \
-             replicas that they do not know",
+             latest; if that is lost, run `weir decide-alone` on a controller. Then run `weir rejoin` on all of log.dirs, which \
+             resets {METADATA_SEEN}: the broker continues, and deletes the topics and replicas that the controllers do not know",
             self.offset, self.told_in
         )
     }

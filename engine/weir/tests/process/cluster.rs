@@ -237,7 +237,8 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
         cluster.nodes.push(start(&cluster, which, first));
         let at = format!("127.0.0.1:{}", cluster.controllers[which]);
         cluster.until_done(&["add-controller", &at]);
-        assert!(!cluster.does(&["add-controller", &at]).0, "it has a vote");
+        let (is_done, output) = cluster.does(&["add-controller", &at]);
+        assert!(is_done && output.contains("already has a vote"), "{output}");
         let broker = format!("127.0.0.1:{}", cluster.brokers[which]);
         assert!(cluster.does(&["add-controller", &broker]).1.contains("is no controller"));
     }

@@ -95,15 +95,18 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let mut all = quorum.observers.iter().chain(&quorum.current_voters);
     let itself = all.find(|one| one.log_end_offset >= 0).filter(|_| quorum.error_code != 0);
     let Some(itself) = itself else {
-        let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
-        return Err(format!("the controller at {address} has a vote, as {voters:?} have"));
+        print(&format!("the controller at {address} already has a vote\n"));
+        return Ok(());
     };
     let votes_in = |quorum: &DescribedQuorumPartition| {
         let mut voters = quorum.current_voters.iter();
         voters.any(|one| one.replica_directory_id == itself.replica_directory_id)
     };
-    let has_voted = votes_in(&known(cluster).await?.0);
     let id = itself.replica_id;
+    if votes_in(&known(cluster).await?.0) {
+        print(&format!("controller {id} already has a vote\n"));
+        return Ok(());
+    }
     let node = told.nodes.iter().find(|node| node.node_id == id);
     let request = AddRaftVoterRequest {
         cluster_id: None,
@@ -115,7 +118,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let told: AddRaftVoterResponse = cluster.ask_controller(&request).await?;
     let refusal = || refused("add-controller", told.error_code, told.error_message.as_deref());
     // A broker asks the next active controller again, which may find it done.
-    let may_be_done = told.error_code == ErrorCode::DuplicateVoter.code() && !has_voted;
+    let may_be_done = told.error_code == ErrorCode::DuplicateVoter.code();
     if told.error_code != 0 && !may_be_done {
         return Err(refusal());
     }

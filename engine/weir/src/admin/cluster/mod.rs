@@ -71,10 +71,14 @@ pub(crate) enum Verb {
     /// Have the first of each partition's replicas lead it again
     ElectLeaders {
         /// Of these topics; of all if none is named
+        #[arg(group = "scope")]
         topics: Vec<String>,
         /// Where no replica is in sync that lives: take any, and LOSE the records that it lacks
-        #[arg(long, requires = "topics")]
+        #[arg(long, requires = "scope")]
         unclean: bool,
+        /// Cover every topic, including the internal topics of groups and transactions
+        #[arg(long, group = "scope")]
+        all_topics: bool,
     },
 }
 
@@ -107,7 +111,9 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Move(asked) => asked.run(cluster).await,
         Verb::RestartCheck { node, wait } => restart::check(cluster, node, wait, format).await,
         Verb::Unregister { broker } => unregister(cluster, broker).await,
-        Verb::ElectLeaders { topics, unclean } => elections::elect(cluster, topics, unclean).await,
+        Verb::ElectLeaders { topics, unclean, .. } => {
+            elections::elect(cluster, topics, unclean).await
+        }
     }
 }
 

@@ -1,0 +1,185 @@
+//! Finds the controllers behind `controller.quorum.bootstrap.servers`. One entry may resolve to several controllers.
+
+use crate::node::{self, Node};
+use crate::voters::VoterAt;
+use client::{Connection, Settings, addresses_of, within};
+use model::TopicId;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use wire::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+};
+
+/// The endpoint type of DescribeCluster that asks for controllers instead of brokers.
+pub(crate) const CONTROLLERS: i8 = 2;
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// How controllers reach each other.
+pub(crate) fn settings(node: &Node) -> Settings {
+    settings_of(&node.settings)
+}
+
+fn settings_of(own: &node::Settings) -> Settings {
+    Settings {
+        answer_within: Some(PATIENCE),
+        security: Arc::clone(&own.to_controllers),
+        ..Settings::plaintext(&format!("weir-controller-{}", own.node_id))
+    }
+}
+
+/// What another controller says of itself and the others.
+pub(crate) struct Found {
+    pub(crate) cluster_id: String,
+    /// Its own id, if it is active and knows what is committed.
+    pub(crate) active_as: Option<i32>,
+    pub(crate) voters: Vec<VoterAt>,
+    /// The ids of those with whom it would begin a cluster, once it has found them all.
+    pub(crate) founders: Vec<i32>,
+    /// Its own id, directory and current address, unless it is active.
+    pub(crate) itself: Option<VoterAt>,
+}
+
+impl Found {
+    /// Whether both responses come from one controller.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.itself.is_some() && self.itself == other.itself
+    }
+
+    /// The cluster and its voters, for a node with a disk that nobody knows: it must not take itself for who has voted before.
+    pub(crate) fn joined_by(&self, node_id: i32) -> (String, Vec<VoterAt>) {
+        let mut voters = self.voters.clone();
+        voters.retain(|voter| voter.id != node_id || voter.directory_id != TopicId::ZERO);
+        (self.cluster_id.clone(), voters)
+    }
+}
+
+/// `None`: it does not answer soon.
+pub(crate) async fn ask(own: &node::Settings, server: &str) -> Option<Found> {
+    let ask = async { describe(Connection::open(server, &settings_of(own)).await?).await };
+    within(PATIENCE, ask).await?.ok()
+}
+
+async fn describe(mut connection: Connection) -> Result<Found, String> {
+    let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
+    if cluster.error_code != 0 {
+        let why = cluster.error_message.unwrap_or_default();
+        return Err(format!("this is not a controller listener: {why}"));
+    }
+    // Of a controller of Apache Kafka only the one that leads answers this.
+    let asked = DescribeQuorumRequest::of_metadata();
+    let quorum: DescribeQuorumResponse = connection.ask(&asked).await.unwrap_or_default();
+    let told = quorum.metadata().map_or(&[][..], |told| &told.current_voters);
+    let directory = |id: i32| {
+        let one = told.iter().find(|one| one.replica_id == id);
+        one.map_or(TopicId::ZERO, |one| one.replica_directory_id)
+    };
+    let voters = cluster.brokers.into_iter().map(|one| VoterAt {
+        id: one.broker_id,
+        directory_id: directory(one.broker_id),
+        host: one.host,
+        port: one.port as u16,
+    });
+    let active = quorum.metadata().filter(|told| told.error_code == 0 && told.high_watermark >= 0);
+    let active_as = active.map(|told| told.leader_id);
+    let found = quorum.metadata().map_or(&[][..], |told| &told.observers);
+    let founders = found.iter().map(|one| one.replica_id).collect();
+    let (cluster_id, itself) = (cluster.cluster_id, responder(&quorum));
+    Ok(Found { cluster_id, active_as, voters: voters.collect(), founders, itself })
+}
+
+/// A controller that is not active reports a log end offset only for itself.
+fn responder(quorum: &DescribeQuorumResponse) -> Option<VoterAt> {
+    let told = quorum.metadata().filter(|told| told.error_code != 0)?;
+    let itself =
+        told.current_voters.iter().chain(&told.observers).find(|one| one.log_end_offset >= 0)?;
+    let at =
+        quorum.nodes.iter().find(|node| node.node_id == itself.replica_id)?.listeners.first()?;
+    let (id, directory_id) = (itself.replica_id, itself.replica_directory_id);
+    Some(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
+}
+
+/// The result of one request to every address of every entry.
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// One response for each controller.
+    pub(crate) found: Vec<Found>,
+    /// Each entry that did not respond, with the cause.
+    pub(crate) missing: Vec<String>,
+    /// The list is a single DNS name, which may gain addresses while other controllers start.
+    pub(crate) may_grow: bool,
+}
+
+pub(crate) async fn survey(node: &Node) -> Survey {
+    let (servers, mut survey) = (&node.settings.servers, Survey::default());
+    for server in servers {
+        let addresses = match addresses_of(server).await {
+            Ok(addresses) => addresses,
+            Err(why) => {
+                survey.missing.push(format!("{server} (the name does not resolve: {why})"));
+                continue;
+            }
+        };
+        let mut failures = Vec::new();
+        for address in &addresses {
+            match ask_at(node, server, *address).await {
+                Ok(found) if survey.found.iter().any(|known| known.is_same_as(&found)) => {}
+                Ok(found) => survey.found.push(found),
+                Err(why) => failures.push((*address, why)),
+            }
+        }
+        let is_service = servers.len() == 1
+            && node.settings.ids.is_none()
+            && server.parse::<SocketAddr>().is_err()
+            && !server.starts_with("localhost:")
+            && *server != node.me().address();
+        survey.may_grow |= is_service;
+        let failed: Vec<_> = failures.iter().map(|(address, _)| *address).collect();
+        if !has_responded(&addresses, &failed, is_service) {
+            let causes: Vec<_> = failures.into_iter().map(|(_, why)| why).collect();
+            survey.missing.push(format!("{server} ({})", causes.join("; ")));
+        }
+    }
+    survey
+}
+
+/// A host has responded once one of its addresses has. A service name stands for all controllers, so all of its IPv4
+/// addresses or all of its IPv6 addresses must respond.
+fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bool) -> bool {
+    let is_family_complete =
+        |one: &SocketAddr| failed.iter().all(|at| at.is_ipv4() != one.is_ipv4());
+    addresses
+        .iter()
+        .any(|one| if is_service { is_family_complete(one) } else { !failed.contains(one) })
+}
+
+async fn ask_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, String> {
+    let ask =
+        async { describe(Connection::open_at(server, address, &settings(node)).await?).await };
+    let timed_out = || Err(format!("{address} does not respond"));
+    within(PATIENCE, ask).await.unwrap_or_else(timed_out)
+}
+
+/// Learns the current addresses of the voters, which the metadata log cannot record while the quorum has no leader.
+pub(crate) async fn locate_voters(node: &Node) {
+    let found = survey(node).await.found;
+    let of_cluster = found.into_iter().filter(|found| found.cluster_id == node.cluster_id());
+    for current in of_cluster.filter_map(|found| found.itself) {
+        node.relocate(current);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_name_needs_every_address_of_one_family() {
+        let all = ["10.0.0.1:1", "10.0.0.2:1", "[fd00::1]:1"].map(|at| at.parse().unwrap());
+        assert!(has_responded(&all, &all[1..], false));
+        assert!(!has_responded(&all, &all[1..], true));
+        assert!(has_responded(&all, &all[2..], true));
+        assert!(!has_responded(&all, &all, false) && !has_responded(&[], &[], true));
+    }
+}
