@@ -12,6 +12,7 @@ mod copying;
 mod doors;
 mod fetching;
 mod found;
+mod lost_tail;
 mod machine;
 mod metadata;
 mod network;

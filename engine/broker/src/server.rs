@@ -5,10 +5,12 @@ use crate::api::mail;
 use crate::cluster::beside::{self, Beside};
 use crate::cluster::{self, Member, brought};
 use crate::config::Config;
+use crate::coordinators::migration;
 use crate::coordinators::registry::{self, FOLLOWERS};
 use crate::copying::committed;
 use crate::copying::throttle::Throttles;
 use crate::found::{Owner, check_owner, tell_found, tell_left};
+use crate::lost_tail;
 pub use crate::machine::Means;
 use crate::machine::shard_thread;
 use crate::network::listeners::{Endpoint, ListenerSetting};
@@ -250,19 +252,16 @@ async fn lead(
     let shard = begin(Arc::clone(&node), seat, &recovery);
     let shards = shard.mailbox.shards();
     shard.keep_catalogue(store);
-    shard.open_all(image, &recovery).await;
-    for to in 1..shards {
-        shard.call(to, |shard| async move { until_ready(&shard).await }).await;
-    }
-    if !node.is_member() {
-        agree_on_epoch(&shard, &catalog).await;
-    }
-    forget_left(&shard, &recovery).await;
+    open_partitions(&shard, image, &catalog, &recovery).await;
     // Every partition has what the journals owed it: they begin anew, on every shard.
     let mut begun = begin_journals(&shard, &mut dirs, &recovery).await;
     let mut recovery = Some(recovery).filter(|_| !begun);
     shard.logs.sweep();
-    let member = match join(&shard, brings.then_some(&catalog), &mut stop_asked).await {
+    let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
+        Ok(()) => join(&shard, brings.then_some(&catalog), &mut stop_asked).await,
+        Err(why) => Err(Some(why)),
+    };
+    let member = match joined {
         Ok(member) => member,
         Err(why) => return end(&shard, dirs).await.and_then(|ended| why.map_or(Ok(ended), Err)),
     };
@@ -303,6 +302,24 @@ async fn lead(
     acceptor.stop();
     let ended = end(&shard, dirs).await?;
     failure.map_or(Ok(ended), Err)
+}
+
+/// Waits until every shard has opened and recovered its partitions.
+async fn open_partitions(
+    shard: &Rc<Shard>,
+    image: Arc<MetadataImage>,
+    catalog: &Catalog,
+    recovery: &Recovery,
+) {
+    shard.open_all(image, recovery).await;
+    for to in 1..shard.mailbox.shards() {
+        shard.call(to, |shard| async move { until_ready(&shard).await }).await;
+    }
+    if !shard.node.is_member() {
+        agree_on_epoch(shard, catalog).await;
+    }
+    lost_tail::report(shard, catalog, &recovery.left).await;
+    forget_left(shard, recovery).await;
 }
 
 async fn take_reserves(shard: &Shard) {
@@ -570,17 +587,14 @@ async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Liste
 /// A listener, and what its clients are told: `ports` has one for each broker that they are told of.
 fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener {
     let address = ports[0];
-    let host = match setting.host.is_empty() {
-        false => setting.host.clone(),
-        // As Kafka does where no host is given.
-        true => process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned()),
-    };
-    let own = Endpoint { host, port: address.port() };
-    let mut advertised = setting.advertised.clone().unwrap_or_else(|| own.clone());
+    let own = Endpoint { host: setting.host.clone(), port: address.port() };
+    let mut advertised = setting.advertised.clone().unwrap_or(own);
     if advertised.port == 0 {
         advertised.port = address.port();
     }
-    if setting.host.is_empty() && setting.advertised.is_none() {
+    if advertised.is_wildcard() {
+        // Kafka does the same for a listener without a host.
+        advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
         info!(
             "{}: clients are told to connect to {advertised}, this machine's name; advertised.listeners tells them \
              another",
@@ -636,8 +650,7 @@ async fn start(mut config: Config, means: &mut Means) -> Result<Started, String>
             recovery.committed.push(high_watermarks::read(path).await);
         }
     }
-    recovery.left = Arc::new(LeftTails::find(&data, means.memory_dir.as_deref()).await);
-    tell_left(&recovery.left);
+    recovery.left = find_left_tails(&data, &found_dirs, means).await;
     let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
     let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
@@ -667,10 +680,23 @@ async fn start(mut config: Config, means: &mut Means) -> Result<Started, String>
         told_of_memory: AtomicBool::new(false),
         open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
         peers: Peers::new(config.connections_per_ip_max, config.connections_per_s_max),
+        unmigrated: OnceLock::new(),
         config,
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
     Ok(Started { node, dirs, catalog, store, listeners, metrics, recovery, beside, brings })
+}
+
+/// Finds and reports what the previous process left in shared memory.
+async fn find_left_tails(
+    data: &[(PathBuf, TopicId)],
+    dirs: &[(DataDir, Arc<Reserve>)],
+    means: &Means,
+) -> Arc<LeftTails> {
+    let mut left = LeftTails::find(data, means.memory_dir.as_deref()).await;
+    left.is_lost = dirs.iter().any(|(dir, _)| left.lacks_last_run(dir));
+    tell_left(&left);
+    Arc::new(left)
 }
 
 /// The data directories, and what all shards know of them.

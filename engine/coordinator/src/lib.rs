@@ -17,7 +17,9 @@ mod log_record;
 mod offset_commits;
 mod offsets;
 mod pending_offsets;
+mod placement;
 mod records;
+mod relocation;
 mod share;
 mod step;
 mod streams;
@@ -34,7 +36,11 @@ pub use consumer::records::ConsumerRecord;
 pub use group_coordinator::{Answer, CoordinatorConfig, Effects, GroupCoordinator};
 pub use groups_shown::GroupFigures;
 pub use log_record::LogRecord;
+pub use placement::{legacy_partition_of_name, partition_of_name};
 pub use records::{OffsetCommitValue, StoredRecord, read_record};
+pub use relocation::{
+    CollectedNames, NameRecords, PlannedBatch, PlannedMove, StateTopic, TimedRecord, plan_move,
+};
 pub use share::config::ShareGroupConfig;
 pub use share::records::ShareGroupRecord;
 pub use share::state::{DeliveryBatch, SharePartitionKey, ShareState};

@@ -1,4 +1,8 @@
 //! A short budget of whole brokers in a simulated world; `cargo xtask sim --rig cluster` runs a longer one.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
+#[path = "cluster/upgrade.rs"]
+mod upgrade;
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run};

@@ -48,14 +48,18 @@ fn an_older_directory_is_read_and_both_copies_are_brought_up() {
             dir.note_journals(journals.clone()).await.unwrap();
             dir.close_clean().await.unwrap();
             set_version(&copies(), version).await;
-            let opened = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
+            let mut opened = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
             assert!(opened.was_clean() && opened.superblock().incarnation == 4);
             // Those before version 4 named no journals.
             let named = if version < 4 { Vec::new() } else { journals };
             assert_eq!(opened.superblock().journals.journals, named, "of version {version}");
-            for copy in copies() {
-                let bytes = runtime::fs::read(&copy).await.unwrap();
-                assert_eq!(bytes[VERSION_AT..VERSION_AT + 4], FORMAT_VERSION.to_be_bytes());
+            // Only the broker's migration raises it to the current format.
+            for format in [FORMAT_VERSION - 1, FORMAT_VERSION] {
+                for copy in copies() {
+                    let bytes = runtime::fs::read(&copy).await.unwrap();
+                    assert_eq!(bytes[VERSION_AT..VERSION_AT + 4], format.to_be_bytes());
+                }
+                opened.set_format(FORMAT_VERSION).await.unwrap();
             }
         });
     }

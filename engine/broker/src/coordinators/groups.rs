@@ -1,6 +1,7 @@
 //! Consumer groups on their shard: the state of `__consumer_offsets`, and joins and syncs that wait.
 
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
+use crate::coordinators::stranded_offsets;
 use crate::shard::shard::Shard;
 use coordinator::{Answer, Effects, GroupCoordinator, Now, Ticket, Topics, read_record};
 use metadata::image::MetadataImage;
@@ -78,6 +79,7 @@ impl Machine for GroupCoordinator {
     /// Topics may have gone while this was not there to see it.
     fn on_reloaded(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
         <Self as Machine>::on_topics(log, shard);
+        stranded_offsets::recover_if_any(log, shard);
     }
 
     /// Groups that want what came or grew assign anew; offsets of topics that are gone are forgotten.

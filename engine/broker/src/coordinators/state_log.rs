@@ -10,9 +10,9 @@ use crate::observe::logging::{error, info, warning, warning_of};
 use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::{Follower, Shard};
-use coordinator::{LogRecord, Now};
+use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
 use metadata::changes::NewTopic;
-use metadata::image::{MetadataImage, TopicImage};
+use metadata::image::MetadataImage;
 use metadata::topic_settings::SHARE_STATES_TOPIC;
 use model::{
     BatchBuilder, Compression, ErrorCode, LeaderEpoch, Marker, Offset, Producer, ProducerId,
@@ -144,31 +144,9 @@ pub(crate) fn now() -> Now {
     Now { ms: clock::now().0 / 1_000_000, unix_ms: clock::unix_ms() }
 }
 
-/// Java's hash of a string, as every Kafka client and tool computes it: over UTF-16 units.
-fn java_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
-}
-
-/// The partition of an internal topic that a name lives in, as Apache Kafka's brokers have it: the hash without its sign.
-pub(crate) fn partition_of_name(name: &str, partitions: i32) -> i32 {
-    java_hash(name).checked_abs().unwrap_or(0) % partitions
-}
-
-/// Of each file of an internal topic. A start reads what compaction has not got to yet: no more than a few of them.
+/// The segment size of internal topics. Loading a partition reads at most a few segments that are not yet compacted.
+/// It must not be 16777216: a broker of data format 5 in the same cluster takes that size as a sign of the legacy placement.
 const SEGMENT_BYTES: &str = "16781312";
-/// The same in topics that older versions have made, or that were copied from them. There the sign counted as a digit, and
-/// half of all names are elsewhere: they are found where they are.
-const SEGMENT_BYTES_BEFORE: &str = "16777216";
-
-/// Where a name lives in this topic.
-fn index_of(name: &str, topic: &TopicImage, is_member: bool) -> i32 {
-    let is_older = topic.settings.get("segment.bytes").is_some_and(|b| b == SEGMENT_BYTES_BEFORE);
-    match is_older && !is_member {
-        true => (java_hash(name) & i32::MAX) % topic.count(),
-        // In a cluster other brokers count as Apache Kafka's do, whoever has made the topic.
-        false => partition_of_name(name, topic.count()),
-    }
-}
 
 /// Makes the machine's topic if it is not there. Returns its id for a name's partition.
 pub(crate) async fn partition_for<M: Machine>(
@@ -212,11 +190,17 @@ pub(crate) async fn partition_for<M: Machine>(
     known_partition_for::<M>(shard, name).ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 
-/// The same, if the topic is there.
+/// The same, if the topic exists and an incomplete migration cannot have left the name in another partition.
 pub(crate) fn known_partition_for<M: Machine>(shard: &Shard, name: &str) -> Option<TopicPartition> {
     let image = shard.image();
     let topic = image.topic(M::TOPIC)?;
-    topic.partition(index_of(name, topic, shard.node.is_member()))
+    if let Some(unmigrated) = shard.node.unmigrated.get()
+        && let Some(legacy) = legacy_partition_of_name(name, topic.count())
+        && unmigrated.contains(&topic.partition(legacy)?)
+    {
+        return None;
+    }
+    topic.partition(partition_of_name(name, topic.count()))
 }
 
 /// Runs `body` with the partition that a name lives in, on the shard that owns it.
@@ -626,48 +610,5 @@ impl<M: Machine> StateLog<M> {
                 let _ = self.step(&shard, |here, machine, now| machine.on_time(here, now));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use metadata::image::OneNode;
-    use metadata::topic_settings::OFFSETS_TOPIC;
-    use model::{BrokerId, Topic, TopicId};
-    use std::collections::BTreeMap;
-
-    #[test]
-    fn names_hash_as_in_java() {
-        // As String.hashCode() says in a JVM.
-        assert_eq!(java_hash(""), 0);
-        assert_eq!(java_hash("group1"), -1_237_460_590);
-        assert_eq!(java_hash("my-group"), -1_906_497_762);
-        assert_eq!(java_hash("gruppe-ä😀"), -1_282_783_819);
-        // As a broker of Apache Kafka 4.4 answers FindCoordinator.
-        assert_eq!(partition_of_name("group1", 50), 40);
-    }
-
-    #[test]
-    fn names_are_found_where_older_versions_have_put_them() {
-        let made_with = |bytes: &str| {
-            let settings = [("segment.bytes".to_owned(), bytes.to_owned())].into();
-            let name = TopicName::new(OFFSETS_TOPIC).unwrap();
-            let topic = Topic { id: TopicId([1; 16]), name, partitions: 50, settings };
-            let node = OneNode { id: BrokerId(1), epoch: LeaderEpoch(0) };
-            let (none, before) = (BTreeMap::new(), MetadataImage::default());
-            let image = MetadataImage::new(
-                &[topic],
-                &none,
-                Arc::default(),
-                &BTreeMap::new(),
-                node,
-                &before,
-            );
-            Arc::clone(&image.by_id[&TopicId([1; 16])])
-        };
-        let at = |bytes, is_member| index_of("group1", &made_with(bytes), is_member);
-        assert_eq!([at(SEGMENT_BYTES_BEFORE, false), at(SEGMENT_BYTES_BEFORE, true)], [8, 40]);
-        assert_eq!([at(SEGMENT_BYTES, false), at("104857600", false)], [40, 40]);
     }
 }

@@ -32,6 +32,14 @@ pub struct Endpoint {
     pub port: u16,
 }
 
+impl Endpoint {
+    /// Whether the host stands for all addresses of this machine, so that no client can connect to it.
+    pub(crate) fn is_wildcard(&self) -> bool {
+        self.host.is_empty()
+            || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified())
+    }
+}
+
 impl std::fmt::Display for Endpoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.host.contains(':') {
@@ -53,14 +61,6 @@ pub(crate) fn read(
     let protocols = protocol_map(protocols)?;
     let mut told = BTreeMap::new();
     for (name, endpoint) in named("advertised.listeners", advertised)? {
-        let is_all = endpoint.host.is_empty()
-            || endpoint.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified());
-        if is_all {
-            return Err(format!(
-                "advertised.listeners={advertised:?} has {endpoint}, no address that clients can connect to: name \
-                 this machine as they know it"
-            ));
-        }
         told.insert(name, endpoint);
     }
     let mut found: Vec<ListenerSetting> = Vec::new();
@@ -85,14 +85,6 @@ pub(crate) fn read(
             return Err(format!("{of}: {other} and {name} listen on the same address and port"));
         }
         let advertised = told.remove(&name);
-        // Kafka refuses these two as well: nobody could connect to what is told.
-        if advertised.is_none() && !endpoint.host.is_empty() && address.ip().is_unspecified() {
-            return Err(format!(
-                "{of}: {name} listens on all addresses: say in advertised.listeners to which one clients are to \
-                 connect, as {name}://this-machine.example:{} is",
-                endpoint.port
-            ));
-        }
         found.push(ListenerSetting { name, protocol, host: endpoint.host, address, advertised });
     }
     if found.is_empty() {
@@ -208,19 +200,11 @@ mod tests {
         let is = |host: &str, port| Ok(Endpoint { host: host.to_owned(), port });
         assert_eq!(told("PLAINTEXT://[::1]:9092"), is("::1", 9092));
         assert_eq!(told("kafka.example:9"), is("kafka.example", 9));
-        for wrong in [
-            "::1",
-            "::1:9092",
-            "[x]:1",
-            "0.0.0.0:9092",
-            ":9092",
-            "[::]:1",
-            "[::ffff:0.0.0.0]:1",
-            "a b:1",
-            "a:1,b:2",
-            "SSL://a:1",
-        ] {
+        for wrong in ["::1", "::1:9092", "[x]:1", "a b:1", "a:1,b:2", "SSL://a:1"] {
             assert!(told(wrong).is_err(), "{wrong}");
+        }
+        for wildcard in ["0.0.0.0:9092", ":9092", "[::]:1", "[::ffff:0.0.0.0]:1"] {
+            assert!(told(wildcard).unwrap().is_wildcard(), "{wildcard}");
         }
         assert_eq!(read(":7", "", "").unwrap()[0].address, "0.0.0.0:7".parse().unwrap());
         assert_eq!(Endpoint { host: "::1".to_owned(), port: 9092 }.to_string(), "[::1]:9092");
@@ -237,8 +221,6 @@ mod tests {
             ("INTERNAL://[::]:1,EXTERNAL://:1", "INTERNAL://a:1", MAP, "same address"),
             ("INTERNAL://127.0.0.1:1,EXTERNAL://:1", "", MAP, "same address"),
             ("127.0.0.1:1", "EXTERNAL://a:1", MAP, "no listener EXTERNAL"),
-            ("0.0.0.0:9092", "", "", "advertised.listeners"),
-            ("[::]:9092", "", "", "advertised.listeners"),
             ("127.0.0.1:1", "", "A:TLS", "no protocol"),
             ("127.0.0.1:1", "", "A", "NAME:PROTOCOL"),
             ("A B://127.0.0.1:1", "", "", "no name"),

@@ -15,9 +15,10 @@ use crate::partitions::hosted_partition::Role;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
 use metadata::secured::Secured;
-use model::{BrokerId, LeaderEpoch};
+use model::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::left_memory::Run;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
@@ -75,6 +76,8 @@ pub(crate) struct Node {
     /// It was told that a shard has none.
     pub(crate) told_of_memory: AtomicBool,
     pub(crate) peers: Arc<Peers>,
+    /// The partitions of internal topics whose migration failed during this start.
+    pub(crate) unmigrated: OnceLock<BTreeSet<TopicPartition>>,
 }
 
 impl Node {

@@ -10,8 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const MAGIC: &[u8; 8] = b"WEIRSUPR";
-/// The on-disk format this program writes.
-pub const FORMAT_VERSION: u32 = 5;
+/// The current on-disk format. It states that groups and transactional ids are in the partitions that Kafka assigns.
+pub const FORMAT_VERSION: u32 = 6;
+/// The same files without that statement. An older directory has this format until the broker has migrated it.
+pub const FORMAT_BEFORE_PLACEMENT: u32 = 5;
 /// The oldest that it reads: version 3 added compacted segments, `producers` and `cleaned`; version 4 a superblock
 /// that is written in place and knows the journals, `start` and deleted topics in the catalog; version 5 cuts of logs in
 /// the journal.
@@ -101,12 +103,13 @@ impl DataDir {
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
         let mut opened = Vec::new();
         for (path, (lock, stored, is_damaged)) in locked {
-            let is_upgrade =
-                stored.as_ref().is_some_and(|stored| stored.format_version < FORMAT_VERSION);
+            let is_upgrade = stored
+                .as_ref()
+                .is_some_and(|stored| stored.format_version < FORMAT_BEFORE_PLACEMENT);
             let was_clean = stored.as_ref().is_some_and(|stored| stored.clean);
             let is_new = stored.is_none();
             let superblock = Superblock {
-                format_version: FORMAT_VERSION,
+                format_version: stored.as_ref().map_or(FORMAT_VERSION, Superblock::format_to_write),
                 generation: stored.as_ref().map_or(0, |stored| stored.generation),
                 cluster_id,
                 node_id,
@@ -155,7 +158,7 @@ impl DataDir {
         let (Some(mut superblock), _) = Self::read_superblock(path).await? else { return Ok(()) };
         superblock.journals = KnownJournals { start: superblock.incarnation, journals };
         // The journal was written as this program does it: older ones are not to read it.
-        superblock.format_version = FORMAT_VERSION;
+        superblock.format_version = superblock.format_to_write();
         for _ in 0..2 {
             Self::store_superblock(path, &mut superblock).await?;
         }
@@ -323,7 +326,10 @@ impl DataDir {
         superblock: &mut Superblock,
     ) -> Result<(), StorageError> {
         superblock.generation += 1;
-        assert_eq!(superblock.format_version, FORMAT_VERSION, "what is written is of this version");
+        assert!(
+            superblock.format_version >= FORMAT_BEFORE_PLACEMENT,
+            "older layouts are only read"
+        );
         let file = path.join(format!("superblock.{}", superblock.generation % 2));
         let bytes = superblock.encode();
         let found = File::open(&file, OpenOptions::default()).and_then(|file| file.len());
@@ -368,6 +374,19 @@ impl DataDir {
             self.superblock.journals = before;
         }
         written
+    }
+
+    /// Records the format in both copies of the superblock, so that no older program finds a copy that it accepts.
+    ///
+    /// # Errors
+    /// A write failed.
+    pub async fn set_format(&mut self, version: u32) -> Result<(), StorageError> {
+        assert!((FORMAT_BEFORE_PLACEMENT..=FORMAT_VERSION).contains(&version), "a writable format");
+        if std::mem::replace(&mut self.superblock.format_version, version) != version {
+            self.write_superblock().await?;
+            self.write_superblock().await?;
+        }
+        Ok(())
     }
 
     /// Where it is.
@@ -439,6 +458,11 @@ fn random_id() -> TopicId {
 }
 
 impl Superblock {
+    /// The format with which this superblock is written back.
+    fn format_to_write(&self) -> u32 {
+        self.format_version.max(FORMAT_BEFORE_PLACEMENT)
+    }
+
     /// Whole blocks, the checksum at their end.
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES);

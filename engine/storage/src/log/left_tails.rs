@@ -4,6 +4,7 @@
 //! A slab in memory that outlives the process says in its label where it belongs. Nothing of it is believed that does
 //! not follow on the log's end: batch by batch, by offset, epoch and checksum.
 
+use crate::directory::data_dir::DataDir;
 use model::{LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicPartition, crc32c};
 use runtime::lasting::{LABEL_BYTES, LeftChunk};
 use runtime::left_memory::{LeftMemory, Run};
@@ -25,6 +26,8 @@ const WHERE_BEFORE_FILE: &str = "memory-before";
 const RUNS_FILE: &str = "memory-runs";
 /// So many of the latest are listed though nothing of them is seen: their file system may be away.
 const RUNS_UNSEEN_MAX: usize = 8;
+/// The last line of `RUNS_FILE` when the latest run kept no records in shared memory.
+const NO_RUN: &str = "none";
 /// Behind it stands its checksum.
 const CRC_AT: usize = 48;
 
@@ -137,6 +140,12 @@ pub struct LeftTails {
     runs: BTreeMap<TopicId, Vec<Run>>,
     /// Directories whose runs cannot be read: any may be theirs.
     unread: Vec<TopicId>,
+    /// By directory id: the latest run, if it kept records in shared memory.
+    last_runs: BTreeMap<TopicId, Run>,
+    /// The run of each shared-memory file that was found, including empty and unusable files.
+    found_runs: Vec<Run>,
+    /// The broker crashed and its shared memory is gone. The caller sets this from `lacks_last_run`.
+    pub is_lost: bool,
 }
 
 impl LeftTails {
@@ -157,15 +166,47 @@ impl LeftTails {
             if listed.as_ref().is_err_and(|why| why.kind() != std::io::ErrorKind::NotFound) {
                 left.unread.push(*id);
             }
-            let listed = listed.unwrap_or_default();
-            let runs = String::from_utf8_lossy(&listed).lines().filter_map(Run::parse).collect();
-            left.runs.insert(*id, runs);
+            let listed = String::from_utf8_lossy(&listed.unwrap_or_default()).into_owned();
+            left.runs.insert(*id, listed.lines().filter_map(Run::parse).collect());
+            left.last_runs.extend(listed.lines().last().and_then(Run::parse).map(|run| (*id, run)));
         }
         let owner = &data[0].0;
         dirs.iter()
             .flat_map(|dir| LeftMemory::find(dir, owner))
             .for_each(|one| left.look_at(one, owner));
-        Self { unusable: dirs.iter().flat_map(|dir| LeftMemory::unusable(dir)).collect(), ..left }
+        left.unusable = dirs.iter().flat_map(|dir| LeftMemory::unusable(dir)).collect();
+        left.found_runs.extend(left.unusable.iter().filter_map(|(path, _)| Run::of(path)));
+        left
+    }
+
+    /// Whether the directory's latest run crashed, and a shared-memory file of one of its shards no longer exists.
+    #[must_use]
+    pub fn lacks_last_run(&self, dir: &DataDir) -> bool {
+        let superblock = dir.superblock();
+        let Some(run) = self.last_runs.get(&superblock.directory_id) else { return false };
+        // A run that never started its journals never served a request. Each of its shards had one journal and one file.
+        let journals = &superblock.journals;
+        let has_served =
+            journals.journals.is_empty() || journals.start + 1 >= superblock.incarnation;
+        let files = self.found_runs.iter().filter(|found| *found == run).count();
+        !dir.was_clean() && has_served && files < journals.journals.len().max(1)
+    }
+
+    /// Records that the current run keeps no records in shared memory, so that the next start does not miss any.
+    ///
+    /// # Errors
+    /// As read(2), write(2), rename(2), fsync(2).
+    pub async fn note_unused(data: &Path) -> std::io::Result<()> {
+        assert!(!data.as_os_str().is_empty(), "a data directory has a path");
+        let path = data.join(RUNS_FILE);
+        let listed = match runtime::fs::read(&path).await {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            listed => String::from_utf8_lossy(&listed?).into_owned(),
+        };
+        if listed.lines().last() == Some(NO_RUN) {
+            return Ok(());
+        }
+        runtime::fs::replace(&path, format!("{listed}{NO_RUN}\n").as_bytes()).await
     }
 
     /// Has the next start in this directory look under `memory_dir` for what `run` leaves, whatever its settings: before anything
@@ -210,6 +251,7 @@ impl LeftTails {
     }
 
     fn look_at(&mut self, memory: LeftMemory, owner: &Path) {
+        self.found_runs.extend(Run::of(&memory.path));
         let damaged = Cell::new(0);
         let is_whole = |label: &_| {
             damaged.set(damaged.get() + usize::from(!is_label(label)));

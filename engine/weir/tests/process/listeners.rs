@@ -140,7 +140,6 @@ fn where_it_cannot_listen_it_says_why() {
     for (listeners, code, said) in [
         (taken.as_str(), 1, "stop what listens there"),
         ("203.0.113.5:9092", 1, "no such address"),
-        ("0.0.0.0:9092", 2, "advertised.listeners"),
         ("INTERNAL://127.0.0.1:0", 2, "listener.security.protocol.map"),
         ("SSL://127.0.0.1:0", 2, "ssl.keystore.location"),
     ] {
@@ -259,4 +258,27 @@ fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
     parts.sort_unstable();
     assert_eq!(groups, (0..8).map(|number| format!("g{number}")).collect::<Vec<_>>());
     assert_eq!(parts, [0, 1, 2, 3]);
+}
+
+#[test]
+fn a_wildcard_listener_advertises_the_host_name() {
+    let host = runtime::process::host_name().unwrap();
+    for advertised in ["", "0.0.0.0:0", "PLAINTEXT://:0"] {
+        let broker =
+            Listening::start(&["--listen", "0.0.0.0:0", "--advertised.listeners", advertised]);
+        let (_, port) = broker.addresses[0].rsplit_once(':').unwrap();
+        assert_eq!(
+            told(&mut Client::connect(&format!("127.0.0.1:{port}"))),
+            format!("{host}:{port}")
+        );
+    }
+}
+
+#[test]
+fn toml_is_read_from_a_file_that_is_named_like_a_properties_file() {
+    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let file = dir.path().join("weir.properties");
+    std::fs::write(&file, "listeners = \"127.0.0.1:0\"\n[num]\npartitions = 7\n").unwrap();
+    let broker = Listening::start(&["--config", file.to_str().unwrap()]);
+    assert_eq!(settings(&mut Client::connect(&broker.addresses[0]), &["num.partitions"]), ["7"]);
 }
