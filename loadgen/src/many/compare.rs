@@ -165,7 +165,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, F
         );
     }
     let mut found: [Vec<RunResult>; 2] = [Vec::new(), Vec::new()];
-    let mut left_out = 0;
+    let (mut left_out, mut invalid_runs) = (0, 0);
     for round in 0..(args.rounds * TRIES) as usize {
         if session.is_interrupted() || found[0].len() == args.rounds as usize {
             break;
@@ -175,6 +175,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, F
             let result = one(&sides, at, round, &session, &output).await?;
             *[&mut a, &mut b][at] = Some(result);
         }
+        invalid_runs += a.iter().chain(&b).filter(|run| !run.invalid.is_empty()).count();
         let pair = a.zip(b).filter(|_| !session.is_interrupted());
         match pair {
             Some((a, b)) if a.invalid.is_empty() && b.invalid.is_empty() => {
@@ -191,7 +192,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, F
         return Ok(if session.is_interrupted() { Ending::Interrupted } else { Ending::Invalid });
     }
     let compared = compare_all(&found[0], &found[1], args.tolerance / 100.0);
-    report(&args, &found, &compared, left_out, &output)?;
+    report(&args, &found, &compared, (left_out, invalid_runs), &output)?;
     let broken =
         found.iter().flatten().any(|r| Ending::of(r.exit_code) == Ending::RecordsLostOrRepeated);
     Ok(if session.is_interrupted() {
@@ -288,7 +289,7 @@ fn report(
     args: &CompareArgs,
     found: &[Vec<RunResult>; 2],
     compared: &[Compared],
-    left_out: usize,
+    (left_out, invalid_runs): (usize, usize),
     output: &Output,
 ) -> Result<(), Failure> {
     let head = ["", "A", "B", "B/A", "95 %", "A/A", "p (Holm)", ""];
@@ -314,7 +315,7 @@ fn report(
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
         "a": args.a, "b": args.b, "rounds": found[0].len(),
-        "differences": differ, "rounds_left_out": left_out, "compared": compared,
+        "differences": differ, "rounds_left_out": left_out, "invalid_runs": invalid_runs, "compared": compared,
     });
     output.write("compare.json", &pretty(&json))?;
     let items: String = notes

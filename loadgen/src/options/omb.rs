@@ -57,7 +57,8 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Read, 
             "producerRate" if count()? > 0.0 => flag("rate", value),
             "producerRate" if searches => {}
             "producerRate" => {
-                return Err("producerRate 0 asks for the highest rate: loadgen search --workload FILE finds it".to_owned());
+                flag("rate", "max".to_owned());
+                notes.push("producerRate 0 became --rate max; loadgen search --workload FILE finds the highest sustainable rate".to_owned());
             }
             "testDurationMinutes" => flag("duration", format!("{value}m")),
             "warmupDurationMinutes" => flag("warmup", format!("{value}m")),
@@ -248,7 +249,6 @@ mod tests {
     #[test]
     fn what_cannot_mean_the_same_is_refused_with_what_to_do() {
         for (text, said) in [
-            ("producerRate: 0", "loadgen search"),
             ("payloadFile: no/such.data", "--payload"),
             ("keyDistributor: X", "X"),
             ("wondrous: 1", "wondrous"),
@@ -259,7 +259,10 @@ mod tests {
                 "{text}: {why}"
             );
         }
-        assert!(workload("producerRate: 0", Path::new("w"), true).is_ok());
+        for searches in [false, true] {
+            let read = workload("producerRate: 0", Path::new("w"), searches).unwrap();
+            assert_eq!(read.flags.contains(&"--rate=max".to_owned()), !searches);
+        }
     }
 
     #[test]

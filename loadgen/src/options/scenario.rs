@@ -195,7 +195,7 @@ mod tests {
         ] {
             assert!(line.contains(flag), "{flag}: {line}");
         }
-        let why = expanded("w.yaml", "producerRate: 0", "loadgen --workload FILE");
-        assert!(why.unwrap_err().contains("producerRate"));
+        let line = expanded("w.yaml", "producerRate: 0", "loadgen --workload FILE");
+        assert!(line.unwrap().contains("--rate=max"));
     }
 }

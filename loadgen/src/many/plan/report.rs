@@ -501,6 +501,8 @@ pub(super) fn json(plan: &Plan<'_>, sized: &Sized) -> serde_json::Value {
         "partitions": sized.partitions, "needs": sized.needed, "knee_records_per_s": plan.measured.knee,
         "demands_s": plan.model.demands, "check": plan.measured.checked, "options": args.run,
         "measured": plan.measured,
+        // These repeat fields of `measured` where release 7b6f476 wrote them.
+        "runs": plan.measured.runs, "shape": plan.measured.shape, "usl": plan.measured.usl,
         "target": { "rate": args.target_rate, "peak_factor": args.peak_factor,
             "retention_s": args.retention, "copies": args.copies, "failures": args.failures },
     })
