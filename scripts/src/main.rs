@@ -25,6 +25,7 @@ mod many;
 mod measure;
 mod mixed;
 mod mutants;
+mod operations;
 mod peers;
 mod profile;
 mod protocols;
@@ -85,6 +86,18 @@ enum Verb {
         #[arg(value_parser = suites::SUITES)]
         suite: Option<String>,
         /// Only its tests whose name holds this
+        #[arg(default_value = "")]
+        only: String,
+    },
+    /// The procedures of docs/procedures.md on real processes, each followed by the loss of a disk
+    Procedures {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+    },
+    /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain
+    Releases {
+        /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
         only: String,
     },
@@ -244,6 +257,8 @@ fn main() -> ExitCode {
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => compat::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
+        Verb::Procedures { only } => operations::procedures(&only),
+        Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => rigs::attack(),
         Verb::Differential { seed, runs, only, rights } => {
             differential::run(seed, runs, &only, rights)

@@ -49,8 +49,8 @@ pub(crate) fn run(without_compat: bool) -> Done {
     let mut processes = Vec::new();
     match without_compat {
         true => report.skip("real clients: --without-compat was given".to_owned()),
-        // The longest job starts first.
-        false => processes.push(prebuilt(&["compat"])),
+        // The longest jobs start first.
+        false => processes.extend([prebuilt(&["compat"]), prebuilt(&["procedures"])]),
     }
     processes.extend(jobs_of(Group::Process));
     processes.extend(tests.iter().filter_map(Test::job_as_cluster_of_one));

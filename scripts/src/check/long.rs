@@ -5,11 +5,12 @@ use crate::check::jobs::{Job, run_all};
 use crate::check::prerequisites;
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test};
+use crate::operations::RELEASES;
 use crate::steps::{Done, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The commit of the newest release, which criterion compares against.
-const LAST_RELEASE: &str = "919a7f9";
+const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 /// A part of the long check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -18,6 +19,8 @@ pub(crate) enum Part {
     Backends,
     /// `cargo install` and the release archive, each running the main job outside the checkout
     Install,
+    /// Upgrades from the binaries of every release, and their flags, JSON fields, metrics and API versions
+    Releases,
     /// Instruction counts against the baseline, and criterion against the last release
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
@@ -48,6 +51,7 @@ impl Part {
         match self {
             Self::Backends => vec![Step::Backends],
             Self::Install => vec![Xtask(&["install-test"], &["git"])],
+            Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Criterion => vec![
                 Xtask(&["bench", "--check"], &["valgrind"]),
                 Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),

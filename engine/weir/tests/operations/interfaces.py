@@ -1,0 +1,75 @@
+"""Lists the names in a release's interfaces: flags, JSON fields, metrics and API versions."""
+
+import json
+import re
+import socket
+import struct
+import subprocess
+import urllib.request
+
+JSON_COMMANDS = ["topic list", "topic describe orders", "group list", "group describe billing"]
+JSON_COMMANDS += [
+    "config describe topic latest",
+    "transaction list",
+    "transaction producers orders",
+]
+JSON_COMMANDS += [
+    "cluster describe",
+    "cluster brokers",
+    "cluster partitions",
+    "cluster directories",
+]
+LOAD = ["--rate", "1000", "--partitions", "2", "--duration", "2s", "--warmup", "1s"]
+
+
+def flags(program, path=()):
+    """Every command and flag that the help lists, including visible aliases."""
+    text = subprocess.run(
+        [program, *path, "--help"], check=False, capture_output=True, text=True
+    ).stdout
+    declared = re.findall(r"^ {2,6}(?:-\w, )?(--[\w.-]+)", text, re.MULTILINE)
+    aliases = re.findall(r"--[\w.-]+", " ".join(re.findall(r"\[alias(?:es)?: (.*?)\]", text)))
+    names = {" ".join([*path, flag]) for flag in declared + aliases}
+    for section in re.findall(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL):
+        for command in set(re.findall(r"^  (\S+)", section, re.MULTILINE)) - {"help"}:
+            names |= flags(program, (*path, command))
+    return names
+
+
+def fields(value, path):
+    if isinstance(value, list):
+        return set().union(*(fields(item, path) for item in value))
+    if isinstance(value, dict):
+        return {path}.union(*(fields(item, f"{path}.{name}") for name, item in value.items()))
+    return {path}
+
+
+def admin_fields(site, program):
+    names = set()
+    for command in JSON_COMMANDS:
+        done = site.run(*command.split(), "--format", "json", program=program)
+        if done.returncode == 0:
+            names |= fields(json.loads(done.stdout), command)
+    return names
+
+
+def result_fields(loadgen, out):
+    subprocess.run([loadgen, *LOAD, "--output", out], check=False, capture_output=True, timeout=120)
+    (result,) = out.rglob("result.json")
+    return fields(json.loads(result.read_text()), "result.json")
+
+
+def metrics(address):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    page = opener.open(f"http://{address}/metrics", timeout=30).read().decode()
+    return set(re.findall(r"^# TYPE (\S+ \S+)", page, re.MULTILINE))
+
+
+def api_versions(address):
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port)), 30) as connection:
+        connection.sendall(struct.pack(">ihhih", 10, 18, 0, 1, -1))
+        response = connection.makefile("rb")
+        _, _, _, count = struct.unpack(">iihi", response.read(14))
+        ranges = [struct.unpack(">hhh", response.read(6)) for _ in range(count)]
+    return {f"API {key} v{n}" for key, low, high in ranges for n in range(low, high + 1)}

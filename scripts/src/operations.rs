@@ -1,0 +1,58 @@
+//! `cargo xtask procedures` and `releases`: the manual's procedures and the upgrades, on real processes.
+
+use crate::python::install_python;
+use crate::steps::{self, Done, top};
+use std::path::Path;
+
+/// The commit of every release, oldest first.
+pub(crate) const RELEASES: [&str; 2] = ["7b6f476", "919a7f9"];
+const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
+
+/// Runs the procedures whose names contain `only`.
+pub(crate) fn procedures(only: &str) -> Done {
+    steps::build_programs(&["weir"])?;
+    run_script("procedures.py", only)
+}
+
+/// Builds each release once, and runs the upgrade tests whose names contain `only`.
+pub(crate) fn releases(only: &str) -> Done {
+    steps::build_programs(&PROGRAMS)?;
+    for commit in RELEASES {
+        build_release(commit, &top().join("target/releases"))?;
+    }
+    run_script("releases.py", only)
+}
+
+fn run_script(script: &str, only: &str) -> Done {
+    let python = match install_python("python-operations", &["confluent-kafka"]) {
+        Ok(python) => python,
+        Err(why) => {
+            println!("    skipped: {script}: {why}");
+            return Ok(());
+        }
+    };
+    steps::run(&python, &["-B", &format!("engine/weir/tests/operations/{script}"), only])
+}
+
+fn build_release(commit: &str, home: &Path) -> Done {
+    let (programs, source) = (home.join(commit), home.join(commit).join("source"));
+    if PROGRAMS.iter().all(|program| programs.join(program).exists()) {
+        return Ok(());
+    }
+    let failed = |error: std::io::Error| format!("{}: {error}", programs.display());
+    std::fs::create_dir_all(&source).map_err(failed)?;
+    let (dir, archive) = (source.display().to_string(), programs.join("source.tar"));
+    let archive = archive.display().to_string();
+    steps::run("git", &["archive", "--output", &archive, commit])?;
+    steps::run("tar", &["-xf", &archive, "-C", &dir])?;
+    let (manifest, target) = (format!("{dir}/Cargo.toml"), format!("{dir}/target"));
+    let build =
+        ["build", "--quiet", "--locked", "--workspace", "--bin", "weir", "--bin", "loadgen"];
+    let place = ["--manifest-path", &manifest, "--target-dir", &target];
+    steps::run("cargo", &[&build[..], &place, &["--config", "profile.dev.opt-level=0"]].concat())?;
+    for program in PROGRAMS {
+        let built = source.join("target/debug").join(program);
+        std::fs::rename(built, programs.join(program)).map_err(failed)?;
+    }
+    std::fs::remove_file(archive).and_then(|()| std::fs::remove_dir_all(source)).map_err(failed)
+}
