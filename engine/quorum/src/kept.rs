@@ -96,6 +96,10 @@ pub(crate) enum Read {
 /// The file cannot be read, or is another node's.
 pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
     match read_any(dir).await? {
+        // A controller that has never joined a cluster has made no promise under its old id.
+        Read::Known(read) if read.node_id != node_id && read.cluster_id.is_empty() => {
+            Ok(Read::Known(Identity { node_id, ..read }))
+        }
         Read::Known(read) if read.node_id != node_id => Err(format!(
             "{}: is of the controller with node.id={}, not {node_id}",
             path_in(dir).display(),

@@ -6,6 +6,7 @@
 
 mod batches;
 mod changes;
+mod configs;
 mod damage;
 mod describe;
 mod discovery;

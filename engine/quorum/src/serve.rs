@@ -36,6 +36,7 @@ const SERVED: &[(ApiKey, i16)] = &[
     (ApiKey::ApiVersions, 4),
     (ApiKey::CreateTopics, 7),
     (ApiKey::DeleteTopics, 6),
+    (ApiKey::DescribeConfigs, 4),
     (ApiKey::AlterConfigs, 2),
     (ApiKey::CreatePartitions, 3),
     (ApiKey::ElectLeaders, 2),
@@ -278,6 +279,9 @@ async fn answer(
         ApiKey::EndQuorumEpoch => end_epoch(node, &read(body, version)?).encode(&mut out, version),
         ApiKey::DescribeCluster => {
             describe::cluster(node, &read(body, version)?).encode(&mut out, version);
+        }
+        ApiKey::DescribeConfigs => {
+            crate::configs::describe(node, who, &read(body, version)?).encode(&mut out, version);
         }
         ApiKey::BrokerHeartbeat => {
             let asked: BrokerHeartbeatRequest = read(body, version)?;

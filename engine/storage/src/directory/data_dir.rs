@@ -216,12 +216,23 @@ impl DataDir {
             Self::check_new(path)?;
         }
         match &stored {
-            Some(stored) if stored.node_id != node_id => Err(unusable(format!(
-                "belongs to node {}, and this is node {node_id}; start with --node.id {0} or choose another --log.dirs",
-                stored.node_id
-            ))),
+            Some(stored) if stored.node_id != node_id && !Self::never_joined(path) => {
+                Err(unusable(format!(
+                    "belongs to node {}, and this is node {node_id}; start with --node.id {0} or choose another --log.dirs",
+                    stored.node_id
+                )))
+            }
             _ => Ok((lock, stored, is_damaged)),
         }
+    }
+
+    /// Whether a combined node created the directory and stopped before it joined a cluster. Its id may then change.
+    fn never_joined(path: &Path) -> bool {
+        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
+        let names = fs::list(path).unwrap_or_default();
+        let has = |prefix: &str| names.iter().any(|name| name.starts_with(prefix));
+        let is_empty = fs::list(&path.join("partitions")).is_ok_and(|names| names.is_empty());
+        has("__cluster_metadata-0") && !has(crate::directory::notes::MEMBER_OF) && is_empty
     }
 
     /// Something in a directory that was never ours: another program's data, which is not to be mixed with ours. What

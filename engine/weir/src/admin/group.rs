@@ -370,9 +370,12 @@ async fn describe(
         partitions.sort();
         partitions.dedup();
         let ends = list(cluster, &partitions, LATEST, false).await?;
+        let starts = list(cluster, &partitions, EARLIEST, false).await?;
         for partition in partitions {
             let (current, end) = (position.get(&partition), ends.get(&partition));
-            let to_end = |(current, end): (&ShareOffset, &i64)| (end - current.start).max(0);
+            // Deleted records cannot be consumed, so they are no lag.
+            let start = starts.get(&partition).copied().unwrap_or(0);
+            let to_end = |(at, end): (&ShareOffset, &i64)| (end - at.start.max(start)).max(0);
             let told = current.and_then(|current| current.lag);
             let lag = told.or_else(|| current.zip(end).map(to_end));
             let owner = owners.get(&partition);

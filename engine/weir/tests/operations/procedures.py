@@ -3,10 +3,11 @@
 import os
 import shutil
 import subprocess
+from functools import partial
 
 from dataset import Dataset, produce, settings_of
 from manual import follow, start_three
-from nodes import free_port, until
+from nodes import Node, free_port, until
 from runner import main
 
 INTERNAL = ["__consumer_offsets", "__transaction_state"]
@@ -183,6 +184,18 @@ def an_overridden_setting_is_reported(site):
     assert settings_of(site.servers(), "orders")["min.insync.replicas"] == "1"
 
 
+def a_duplicate_node_id_can_be_corrected(site):
+    def duplicate(node):
+        node.start = lambda *args: Node.start(node, *(w if w != "3" else "2" for w in args))
+
+    follow(site, "Start three nodes", before_start=duplicate, wait=False)
+    until("a node refuses the duplicate", lambda: len(site.running()) < 3)
+    for node in site.nodes.values():
+        node.kill()
+        node.start = partial(Node.start, node)
+    lose_a_disk(site, three_with_data(site), 1)
+
+
 def a_lost_tail_is_reported(site):
     node = site.nodes[1].standalone()
     site.weir("topic", "create", "orders")
@@ -231,6 +244,7 @@ SCENARIOS = [
     all_addresses_change,
     one_name_for_three_controllers,
     an_overridden_setting_is_reported,
+    a_duplicate_node_id_can_be_corrected,
     a_lost_tail_is_reported,
     promote_a_shadow,
 ]

@@ -122,3 +122,35 @@ fn an_invalid_client_software_name_is_refused() {
         assert_eq!(broker.client().ask::<_, ApiVersionsResponse>(&request, 3).error_code, error);
     }
 }
+
+#[test]
+fn deleted_records_do_not_count_as_lag() {
+    let broker = Broker::start(&[]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    assert_eq!(client.produce("t", -1, &batch(10, 10)), Some((0, 0)));
+    commit(&mut client, "g", "");
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 7 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
+    let _: DeleteRecordsResponse =
+        client.ask(&DeleteRecordsRequest { topics, timeout_ms: 9000 }, 2);
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let output = command
+        .args(["group", "describe", "g", "--format", "json", "-b", &broker.address])
+        .output();
+    let rows: serde_json::Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+    assert_eq!(rows[0]["lag"], 3);
+}
+
+#[test]
+fn a_controller_describes_the_dynamic_configuration() {
+    let controller = format!("127.0.0.1:{}", crate::common::free_port());
+    let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
+    let roles = ["--process.roles", "broker,controller", "--min.insync.replicas", "2"];
+    let _broker = Broker::start(&[&roles[..], &["--listeners", &listeners]].concat());
+    let resource = DescribeConfigsResource { resource_type: 4, ..Default::default() };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response: DescribeConfigsResponse = Client::connect(&controller).ask(&request, 4);
+    let entry = &response.results[0].configs[0];
+    assert_eq!((&*entry.name, entry.value.as_deref()), ("min.insync.replicas", Some("2")));
+}

@@ -1,0 +1,73 @@
+//! DescribeConfigs on a controller listener, for tools that use `--bootstrap-controller` (KIP-919).
+
+use crate::node::Node;
+use access::Who;
+use access::acl::Operation;
+use controller::state::State;
+use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use model::ErrorCode;
+use std::collections::BTreeSet;
+use wire::messages::{
+    DescribeConfigsEntry, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+    DescribeConfigsResult,
+};
+
+/// Lists the dynamic values of each resource. Only the active controller responds with them, and only to a principal
+/// that may describe the cluster's configuration.
+pub(crate) fn describe(
+    node: &Node,
+    who: &Who,
+    request: &DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let result = |resource: &DescribeConfigsResource| {
+        let found = node.decide(|controller| {
+            let (state, guard) = (controller.state(), node.settings.guard.as_ref());
+            let operation = Operation::DescribeConfigs;
+            match guard
+                .is_none_or(|guard| guard.allows_on_cluster(&state.secured.acls, who, operation))
+            {
+                true => entries(state, resource),
+                false => Err(ErrorCode::ClusterAuthorizationFailed),
+            }
+        });
+        let found = found.map_or(Err(ErrorCode::NotController), |(found, _)| found);
+        DescribeConfigsResult {
+            error_code: found.as_ref().err().map_or(0, |error| error.code()),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            configs: found.unwrap_or_default(),
+            ..Default::default()
+        }
+    };
+    // Each resource appears once, so that a small request cannot cause a huge response.
+    let mut seen = BTreeSet::new();
+    let once =
+        request.resources.iter().filter(|one| seen.insert((one.resource_type, &one.resource_name)));
+    DescribeConfigsResponse { results: once.map(result).collect(), ..Default::default() }
+}
+
+fn entries(
+    state: &State,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribeConfigsEntry>, ErrorCode> {
+    let name = &resource.resource_name;
+    // These are Kafka's numbers for the sources of dynamic values.
+    let config_source = match resource.resource_type {
+        RESOURCE_TOPIC if state.names.contains_key(name) => 1,
+        RESOURCE_TOPIC => return Err(ErrorCode::UnknownTopicOrPartition),
+        RESOURCE_BROKER if name.is_empty() => 3,
+        RESOURCE_BROKER => 2,
+        RESOURCE_GROUP => 8,
+        _ => return Err(ErrorCode::InvalidRequest),
+    };
+    let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    let entry = |(name, value): (String, String)| {
+        // Kafka's controllers may have stored settings that Weir does not know, including passwords.
+        let is_sensitive =
+            metadata::alterations::setting_of(resource.resource_type, &name).is_err();
+        let value = (!is_sensitive).then_some(value);
+        DescribeConfigsEntry { name, value, config_source, is_sensitive, ..Default::default() }
+    };
+    let set = state.set_on(resource.resource_type, name).into_iter();
+    Ok(set.filter(|(name, _)| keys.is_empty() || keys.contains(name)).map(entry).collect())
+}
