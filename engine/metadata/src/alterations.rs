@@ -253,7 +253,8 @@ pub fn apply(
             let mut words: Vec<&str> = before.split(',').map(str::trim).collect();
             // Both may name thousands of replicas.
             let named: BTreeSet<&str> = asked.iter().copied().collect();
-            words.retain(|word| !word.is_empty() && !named.contains(word));
+            // An appended element that the list already has keeps its position.
+            words.retain(|word| !word.is_empty() && (operation == APPEND || !named.contains(word)));
             if operation == APPEND {
                 words.extend(asked);
             }

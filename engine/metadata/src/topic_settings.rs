@@ -97,7 +97,7 @@ impl Kind {
                         partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
                     })
                 };
-                let pairs: Vec<&str> = value.split(',').map(str::trim).collect();
+                let pairs = distinct(value);
                 let are = value.is_empty() || value == "*" || pairs.iter().all(|p| is_pair(p));
                 if are {
                     Ok(pairs.join(","))
@@ -119,11 +119,17 @@ impl Kind {
             // None of them.
             Self::Words(_) if value.is_empty() => Ok(String::new()),
             Self::Words(words) => {
-                let read = value.split(',').map(|word| one_of(words, word.trim()));
+                let read = distinct(value).into_iter().map(|word| one_of(words, word));
                 Ok(read.collect::<Result<Vec<_>, _>>()?.join(","))
             }
         }
     }
+}
+
+/// The elements of a list in their order. As in Kafka, a repeated element counts once.
+fn distinct(list: &str) -> Vec<&str> {
+    let mut seen = std::collections::BTreeSet::new();
+    list.split(',').map(str::trim).filter(|element| seen.insert(*element)).collect()
 }
 
 const MAX: i64 = i64::MAX;

@@ -326,22 +326,24 @@ async fn committed(cluster: &mut Cluster, group: &str) -> Result<BTreeMap<Partit
     Ok(offsets)
 }
 
+const OFFSET_COLUMNS: [&str; 9] = [
+    "GROUP",
+    "TOPIC",
+    "PARTITION",
+    "CURRENT-OFFSET",
+    "LOG-END-OFFSET",
+    "LAG",
+    "CONSUMER-ID",
+    "HOST",
+    "CLIENT-ID",
+];
+
 async fn describe(
     cluster: &mut Cluster,
     groups: Vec<String>,
     format: Format,
 ) -> Result<(), String> {
-    let mut view = View::new(&[
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "CURRENT-OFFSET",
-        "LOG-END-OFFSET",
-        "LAG",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
-    ]);
+    let mut view = View::new(&OFFSET_COLUMNS);
     let mut failures = Vec::new();
     for group in groups {
         let found = async {

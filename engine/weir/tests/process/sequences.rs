@@ -154,3 +154,31 @@ fn a_controller_describes_the_dynamic_configuration() {
     let entry = &response.results[0].configs[0];
     assert_eq!((&*entry.name, entry.value.as_deref()), ("min.insync.replicas", Some("2")));
 }
+
+#[test]
+fn a_list_valued_setting_keeps_its_order_and_names_each_element_once() {
+    let broker = Broker::start(&[]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    let (name, resource_name) = ("cleanup.policy".to_owned(), "t".to_owned());
+    for (config_operation, value) in [(0, "compact,delete,compact"), (2, "compact")] {
+        let value = Some(value.to_owned());
+        let configs = vec![IncrementalConfig { name: name.clone(), config_operation, value }];
+        let resources = vec![IncrementalConfigsResource {
+            resource_type: 2,
+            resource_name: resource_name.clone(),
+            configs,
+        }];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let _: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+        let configuration_keys = Some(vec![name.clone()]);
+        let resources = vec![DescribeConfigsResource {
+            resource_type: 2,
+            resource_name: resource_name.clone(),
+            configuration_keys,
+        }];
+        let described: DescribeConfigsResponse =
+            client.ask(&DescribeConfigsRequest { resources, ..Default::default() }, 4);
+        assert_eq!(described.results[0].configs[0].value.as_deref(), Some("compact,delete"));
+    }
+}
