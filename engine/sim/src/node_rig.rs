@@ -261,6 +261,8 @@ impl Machine {
                     && !name.ends_with("/lock")
                     && !name.ends_with("/reserve")
             })
+            // A start with another size changes a damaged journal file, and the oracle then loses track of the damage.
+            .filter(|(path, _)| !(self.is_resized && path.to_string_lossy().contains("/journal/")))
             .collect();
         // Without a journal nobody knows what a segment held.
         let is_known = |path: &PathBuf| {

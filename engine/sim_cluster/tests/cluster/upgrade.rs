@@ -202,6 +202,24 @@ fn upgrade(seed: u64, files: &Files) -> u64 {
         upgrade.world.kill(upgrade.broker);
         upgrade.disk.set_capacity(None);
     }
+    if seed % 3 == 1 {
+        // Only `__consumer_offsets` has partitions 5 and 6. One of them is missing during the first start.
+        let suffix = format!("-{}/", 5 + seed / 6 % 2);
+        let is_it = |path: &&PathBuf| path.to_string_lossy().ends_with(&suffix);
+        let dir: PathBuf = files.iter().map(|(path, _)| path).find(is_it).unwrap().iter().collect();
+        let rename = |from: PathBuf, to: PathBuf| async move {
+            fs::rename(&from, &to).unwrap();
+            fs::sync_file_system(Path::new("/data")).await.unwrap();
+        };
+        upgrade.run(upgrade.broker, rename(dir.clone(), "/data/away".into()));
+        upgrade.start(shards, forms_cluster, LONG);
+        assert_eq!(upgrade.is_ready.get(), !forms_cluster, "{:?}", upgrade.failure.borrow());
+        if !forms_cluster {
+            upgrade.run(upgrade.client, check_no_group_is_empty());
+        }
+        upgrade.world.kill(upgrade.broker);
+        upgrade.run(upgrade.broker, rename("/data/away".into(), dir));
+    }
     for _ in 0..3 {
         upgrade.start(shards, forms_cluster, Duration::from_nanos(random.below(startup_ns)));
         interrupted += u64::from(!upgrade.is_ready.get());
@@ -221,7 +239,7 @@ fn the_data_of_every_release_survives_interrupted_upgrades() {
     for (release, seeds) in [("7b6f476", 60), ("919a7f9", 6)] {
         let files = unpack(release);
         let add = |sum: &mut u64, interrupted: &u64| *sum += interrupted;
-        let (interrupted, enough) = run_seeds("upgrade", seeds, |seed| upgrade(seed, &files), add);
+        let (interrupted, enough) = run_seeds("cluster", seeds, |seed| upgrade(seed, &files), add);
         assert!(!enough || interrupted >= seeds, "{release}: {interrupted} interruptions");
     }
 }

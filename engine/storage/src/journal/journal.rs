@@ -408,8 +408,8 @@ impl Journal {
                 let current = state.current.as_ref().expect("begun");
                 current.position + frame_bytes(state.entries.len(), data) as u64
             };
-            let too_large =
-                data + HEAD_BYTES + 2 * ENTRY_BYTES > self.frame_bytes_max.max(64 * 1024);
+            // An entry that a larger journal of an earlier start has left may not fit into a frame of this one.
+            let too_large = frame_bytes(1, data) > self.frame_bytes_max;
             if too_large || position > self.file_bytes - self.reserved_bytes() {
                 // Once what is refused is served again there is less to keep.
                 let path = journal_path(&self.data_dir, self.shard, 0);
