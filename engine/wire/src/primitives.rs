@@ -471,10 +471,14 @@ impl<T: Field> Field for Option<Vec<T>> {
 
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError> {
         let Some(count) = reader.count(version.flexible)? else { return Ok(None) };
-        // Grown as elements really come: a count alone takes next to no memory.
-        let mut items = Vec::with_capacity(count.min(16));
+        // Within a budget the array is allocated once, because growing it would briefly take three times its size.
+        // Without one it grows as elements arrive, so that a count alone takes next to no memory.
+        let has_budget = MEMORY.get() < usize::MAX / 2;
+        if has_budget {
+            charge(count.saturating_mul(size_of::<T>()))?;
+        }
+        let mut items = Vec::with_capacity(if has_budget { count } else { count.min(16) });
         for _ in 0..count {
-            charge(size_of::<T>())?;
             items.push(T::read(reader, version)?);
         }
         Ok(Some(items))
