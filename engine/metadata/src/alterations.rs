@@ -258,7 +258,7 @@ pub fn apply(
             if operation == APPEND {
                 words.extend(asked);
             }
-            words.join(",")
+            topic_settings::distinct(&words.join(",")).join(",")
         }
         other => {
             let why = format!("operation {other} is none of 0 set, 1 delete, 2 append, 3 subtract");

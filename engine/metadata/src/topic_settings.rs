@@ -97,7 +97,7 @@ impl Kind {
                         partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
                     })
                 };
-                let pairs = distinct(value);
+                let pairs: Vec<&str> = value.split(',').map(str::trim).collect();
                 let are = value.is_empty() || value == "*" || pairs.iter().all(|p| is_pair(p));
                 if are {
                     Ok(pairs.join(","))
@@ -127,7 +127,7 @@ impl Kind {
 }
 
 /// The elements of a list in their order. As in Kafka, a repeated element counts once.
-fn distinct(list: &str) -> Vec<&str> {
+pub(crate) fn distinct(list: &str) -> Vec<&str> {
     let mut seen = std::collections::BTreeSet::new();
     list.split(',').map(str::trim).filter(|element| seen.insert(*element)).collect()
 }
