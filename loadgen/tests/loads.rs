@@ -140,7 +140,7 @@ fn a_topic_is_recorded_and_replayed_and_kafkas_tools_have_their_counterparts() {
     );
     let line = "kafka-perf consumer --topic there --messages 2000 --timeout 20000";
     let (code, text) = run(&[&words(line)[..], &at].concat(), dir.path());
-    let last = text.lines().last().unwrap();
+    let last = text.lines().rfind(|line| !line.starts_with("loadgen: using")).unwrap();
     let cells: Vec<&str> = last.split(", ").collect();
     assert!(code == Some(0) && cells.len() == 10, "{text}");
     assert_eq!((cells[2], cells[4]), ("0.1907", "2000"), "MB and messages: {text}");

@@ -313,7 +313,7 @@ mod tests {
         assert_eq!(left(dir.path()).len(), 1, "not once more by its link");
         std::fs::remove_file(link).unwrap();
         // Only root may give files away.
-        if std::os::unix::fs::chown(&path, Some(65_534), None).is_ok() {
+        if std::os::unix::fs::chown(&path, Some(crate::volume::user_id() + 1), None).is_ok() {
             assert!(left(dir.path()).is_empty());
         }
         std::fs::remove_file(path).unwrap();

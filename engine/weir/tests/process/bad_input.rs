@@ -274,7 +274,9 @@ fn bad_directories_and_flags_are_explained() {
     let dir = broker.dir.path().to_str().unwrap();
     let (code, text) = said(&["--data-dir", dir, "--listen", "127.0.0.1:0"]);
     assert!(code == 1 && text.contains("in use by another running broker"), "{code} {text}");
-    assert_eq!(text.trim().lines().count(), 1, "one line: {text}");
+    // The log may first report the I/O back end and the sizes that the broker has chosen.
+    let errors = text.trim().lines().filter(|line| !line.contains(" INFO "));
+    assert_eq!(errors.count(), 1, "one line: {text}");
     let other = TemporaryDir::new(&std::env::temp_dir(), "weir-bad-dir").unwrap();
     let path = other.path().to_str().unwrap();
     let (code, text) = said(&["--data-dir", path, "--listen", &broker.address]);
