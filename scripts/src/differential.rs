@@ -47,7 +47,11 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
         if rights {
             variables.push(format!("WEIR_KAFKA_SOME={some}"));
         }
-        let cargo = ["cargo", "test", "--quiet", "-p", "weir", "--test", "differential", "--"];
+        // With the packages of the gate, cargo reuses its build.
+        let packages = ["--workspace", "--exclude", "comparators"];
+        let cargo =
+            [&["cargo", "test", "--quiet"], &packages[..], &["--test", "differential", "--"]]
+                .concat();
         let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
         steps::run("env", &[&variables[..], &cargo, &["--ignored", "--nocapture"]].concat())
     })

@@ -13,6 +13,8 @@ mod newer_groups;
 mod requests;
 #[path = "differential/rights.rs"]
 mod rights;
+#[path = "differential/sequences.rs"]
+mod sequences;
 
 use answer::{Own, differences};
 use common::{Broker, Client};
@@ -23,6 +25,9 @@ use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
     FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
+
+/// This many sequences follow the random requests.
+const SEQUENCES: u64 = 30;
 
 /// One of the two clusters.
 pub(crate) struct Side {
@@ -168,6 +173,10 @@ fn known() -> Vec<Known> {
     let entry = |entry: &toml::Value| {
         let text = |key: &str| entry.get(key).and_then(toml::Value::as_str).unwrap_or_default();
         assert!(!text("reason").is_empty(), "every difference has a reason");
+        assert!(
+            !text("api").is_empty() && !text("differs").is_empty(),
+            "{entry:?} excuses a class of requests"
+        );
         Known {
             api: text("api").to_owned(),
             request: text("request").to_owned(),
@@ -193,6 +202,11 @@ fn without_names(line: &str) -> String {
 
 fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+#[test]
+fn every_excused_difference_is_named() {
+    assert!(!known().is_empty());
 }
 
 #[test]
@@ -258,12 +272,16 @@ fn answers_are_those_of_apache_kafka() {
     // By API and difference: how often, and the first request that showed it.
     let mut found: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
     let mut asked: BTreeMap<String, u64> = BTreeMap::new();
-    for run in 0..runs {
+    let mut requests: Vec<Asked> = (0..runs).map(|_| generator.next()).collect();
+    // The sequences come last, so they do not change which random requests a seed produces.
+    for number in (0..SEQUENCES).filter(|_| their_some.is_none()) {
+        requests.extend(generator.sequence(number));
+    }
+    for (run, Asked { api, shown, changes, ask }) in requests.into_iter().enumerate() {
         if their_some.is_some() && run % 200 == 0 {
             rights::renew(&mut random, [theirs.admin(), ours.admin()]);
             std::thread::sleep(Duration::from_millis(300));
         }
-        let Asked { api, shown, changes, ask } = generator.next();
         *asked.entry(api.clone()).or_default() += 1;
         let mut answers = [ask(&mut theirs), ask(&mut ours)];
         if story.as_ref().is_some_and(|part| shown.contains(part)) {
@@ -273,7 +291,8 @@ fn answers_are_those_of_apache_kafka() {
         let mut differ = compare(&answers, &theirs, &ours);
         // Kafka's broker learns from its controller a moment after the answer.
         for _ in 0..6 {
-            if differ.is_empty() || changes {
+            // A request that Kafka never responds to would cost the whole timeout again.
+            if differ.is_empty() || changes || answers[0] == "closed" {
                 break;
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -300,7 +319,8 @@ fn answers_are_those_of_apache_kafka() {
         for line in differ {
             let line_without = without_names(&line);
             let is_known = known.iter().any(|known| {
-                (known.api.is_empty() || known.api == api)
+                known.api == api
+                    && !(shown.starts_with(sequences::IN_SEQUENCE) && known.request.is_empty())
                     && shown.contains(&known.request)
                     && line_without.contains(&known.differs)
             });

@@ -25,6 +25,8 @@ pub(crate) struct Generator {
     versions: Versions,
 }
 
+/// This text is sent as "café" in Latin-1, which is not UTF-8.
+pub(crate) const NOT_UTF8: &str = "caf~";
 const TOPICS: [&str; 12] =
     ["a", "b", "c", "a", "b", "c", "x.y", "x_y", "nosuch", "__consumer_offsets", "", "not valid!"];
 const GROUPS: [&str; 6] = ["g", "h", "g", "h", "rare", ""];
@@ -253,7 +255,11 @@ impl Generator {
             let mut request = request.clone();
             own(&mut request, side);
             for _ in 0..40 {
-                let frame = side.client.frame(Q::KEY, version, |out| request.encode(out, version));
+                let mut frame =
+                    side.client.frame(Q::KEY, version, |out| request.encode(out, version));
+                while let Some(at) = frame.windows(4).position(|text| text == NOT_UTF8.as_bytes()) {
+                    frame[at + 3] = 0xe9;
+                }
                 side.client.send(&frame);
                 let Some(payload) = side.client.receive() else {
                     side.again();

@@ -1,0 +1,111 @@
+//! Sequences of requests on a fresh topic and group, for behaviour that only shows after several steps.
+
+use crate::requests::{Asked, Generator, NOT_UTF8, placeholder, real};
+use wire::messages::*;
+
+/// Marks a request of a sequence. Only an entry of differences.toml that names its request can excuse it.
+pub(crate) const IN_SEQUENCE: &str = "in a sequence: ";
+
+impl Generator {
+    /// Creates a topic, commits an offset, removes the offset in one of three ways, and then examines the group.
+    pub(crate) fn sequence(&mut self, number: u64) -> Vec<Asked> {
+        let topic = format!("sequence-{number}");
+        let group = format!("{topic}{}", self.pick(&["", NOT_UTF8]));
+        let new =
+            CreatableTopic { name: topic.clone(), num_partitions: Some(1), ..Default::default() };
+        let create =
+            CreateTopicsRequest { topics: vec![new], timeout_ms: 10_000, validate_only: false };
+        let mut steps = vec![self.plain::<_, CreateTopicsResponse>(create, true)];
+        for is_last in [false, false, true] {
+            steps.extend(self.change_a_list(&topic, is_last));
+        }
+        steps.push(self.commit_to(&topic, &group));
+        let invalid = TopicPartitionsTopic { name: NOT_UTF8.to_owned() };
+        let describe =
+            DescribeTopicPartitionsRequest { topics: vec![invalid], ..Default::default() };
+        steps.push(self.plain::<_, DescribeTopicPartitionsResponse>(describe, false));
+        let transactional_id = Some(format!("{topic}{NOT_UTF8}"));
+        let init = InitProducerIdRequest {
+            transactional_id,
+            transaction_timeout_ms: 60_000,
+            ..Default::default()
+        };
+        steps.push(self.plain::<_, InitProducerIdResponse>(init, true));
+        let partitions = vec![OffsetDeletePartition { partition_index: 0 }];
+        let topics = vec![OffsetDeleteTopic { name: topic.clone(), partitions }];
+        let delete_offset = OffsetDeleteRequest { group_id: group.clone(), topics };
+        let delete_group = DeleteGroupsRequest { groups_names: vec![group.clone()] };
+        let topics = vec![DeleteTopicState { name: Some(topic.clone()), ..Default::default() }];
+        let delete_topic =
+            DeleteTopicsRequest { topics, topic_names: vec![topic], timeout_ms: 10_000 };
+        steps.push(match self.below(3) {
+            0 => self.plain::<_, OffsetDeleteResponse>(delete_offset.clone(), true),
+            1 => self.plain::<_, DeleteTopicsResponse>(delete_topic.clone(), true),
+            _ => self.plain::<_, DeleteGroupsResponse>(delete_group.clone(), true),
+        });
+        let describe = DescribeGroupsRequest { groups: vec![group], ..Default::default() };
+        steps.push(self.plain::<_, DescribeGroupsResponse>(describe, false));
+        steps.push(self.plain::<_, OffsetDeleteResponse>(delete_offset, true));
+        steps.push(self.plain::<_, DeleteGroupsResponse>(delete_group.clone(), true));
+        steps.push(self.plain::<_, DeleteGroupsResponse>(delete_group, true));
+        steps.push(self.plain::<_, DeleteTopicsResponse>(delete_topic, true));
+        for step in &mut steps {
+            step.shown.insert_str(0, IN_SEQUENCE);
+        }
+        steps
+    }
+
+    fn commit_to(&mut self, topic: &str, group: &str) -> Asked {
+        let committed_metadata = Some(self.pick(&["", NOT_UTF8]).to_owned());
+        let partitions = vec![OffsetCommitPartition { committed_metadata, ..Default::default() }];
+        let topic =
+            OffsetCommitTopic { name: topic.to_owned(), topic_id: placeholder(topic), partitions };
+        let commit = OffsetCommitRequest {
+            group_id: group.to_owned(),
+            topics: vec![topic],
+            ..Default::default()
+        };
+        self.asked::<_, OffsetCommitResponse>(
+            commit,
+            true,
+            |request, side| request.topics[0].topic_id = real(request.topics[0].topic_id, side),
+            |_, _, _| {},
+        )
+    }
+
+    /// Sets, appends to or subtracts from a list-valued setting, and reads the result.
+    fn change_a_list(&mut self, topic: &str, may_repeat: bool) -> [Asked; 2] {
+        let policies = ["compact", "delete", "compact,delete", "delete, compact", "delete,delete"];
+        let replicas = ["0:1", "0:1,1:1", "1:1, 0:1", "*", "0", "0:1,0:1"];
+        let (name, values) = self.pick(&[
+            ("cleanup.policy", &policies[..]),
+            ("leader.replication.throttled.replicas", &replicas),
+        ]);
+        // The last value repeats an element. Kafka hides the repetition but stores it, which would affect a later subtraction.
+        let values = &values[..values.len() - usize::from(!may_repeat)];
+        let (name, value) = (name.to_owned(), Some(self.pick(values).to_owned()));
+        let change = IncrementalConfig {
+            name: name.clone(),
+            config_operation: self.pick(&[0, 2, 3]),
+            value,
+        };
+        let resource_name = topic.to_owned();
+        let resource = IncrementalConfigsResource {
+            resource_type: 2,
+            resource_name: resource_name.clone(),
+            configs: vec![change],
+        };
+        let alter =
+            IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let resource = DescribeConfigsResource {
+            resource_type: 2,
+            resource_name,
+            configuration_keys: Some(vec![name]),
+        };
+        let describe = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        [
+            self.plain::<_, IncrementalAlterConfigsResponse>(alter, true),
+            self.plain::<_, DescribeConfigsResponse>(describe, false),
+        ]
+    }
+}
