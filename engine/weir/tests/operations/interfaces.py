@@ -36,9 +36,19 @@ def flags(program, path=()):
     return names
 
 
+def accepts(program, words):
+    """Whether the program knows a flag that its help does not list."""
+    *command, flag = words
+    operands = ["", ""] if command == ["compare"] else []
+    # The unknown flags at the end keep the command from running.
+    line = [program, *command, *operands, flag, "--stop-here", "--stop-here"]
+    done = subprocess.run(line, check=False, capture_output=True, text=True, timeout=30)
+    return f"unexpected argument '{flag}'" not in done.stderr and "unrecognized" not in done.stderr
+
+
 def fields(value, path):
     if isinstance(value, list):
-        return set().union(*(fields(item, path) for item in value))
+        return {path}.union(*(fields(item, path) for item in value))
     if isinstance(value, dict):
         return {path}.union(*(fields(item, f"{path}.{name}") for name, item in value.items()))
     return {path}

@@ -1,6 +1,7 @@
 """The two release promises, tested against the binaries in $RELEASES/COMMIT/."""
 
 import os
+import re
 import subprocess
 from functools import partial
 from pathlib import Path
@@ -123,7 +124,12 @@ def names_remain(release, site):
     node.stop()
     upgrade(node)
     node.standalone()
-    missing = old - names(LOADGEN, "new")
+
+    def is_hidden_flag(name):
+        return re.match("loadgen .*--", name) and interfaces.accepts(LOADGEN, name.split()[1:])
+
+    assert not is_hidden_flag("loadgen compare --no-such-flag")
+    missing = [name for name in old - names(LOADGEN, "new") if not is_hidden_flag(name)]
     assert not missing, sorted(missing)
 
 
