@@ -1,8 +1,8 @@
 //! How each listener lets clients in, and how this node is let in elsewhere, by its settings.
 
+use crate::config::settings::{OF_LISTENER, SETTINGS, Values};
 use crate::network::listeners::{ListenerSetting, protocol_map};
 use crate::observe::logging::warning;
-use crate::settings::{OF_LISTENER, SETTINGS, Values};
 use access::guard::Guard;
 use client::Security;
 use std::collections::BTreeMap;

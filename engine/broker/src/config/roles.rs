@@ -1,7 +1,7 @@
 //! What a node is in its cluster: `process.roles`, and what belongs to each of them.
 
+use crate::config::settings::Values;
 use crate::network::listeners::{self, ListenerSetting, PLAINTEXT};
-use crate::settings::Values;
 use client::Security;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 //! What a run is given: every setting, read and checked together.
 
+use crate::config::roles::check_addresses;
+pub use crate::config::roles::{ControllerHere, InternalTopic, MemberOf};
+use crate::config::settings::Values;
+pub use crate::config::settings::{Kind, SETTINGS, Setting, of_listener};
 pub use crate::network::listeners::PLAINTEXT;
 use crate::network::listeners::{self, ListenerSetting};
-use crate::roles::check_addresses;
-pub use crate::roles::{ControllerHere, InternalTopic, MemberOf};
-use crate::settings::Values;
-pub use crate::settings::{Kind, SETTINGS, Setting, of_listener};
 use access::guard::Guard;
 use client::CommandConfig;
 use coordinator::{
