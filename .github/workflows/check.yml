@@ -34,12 +34,18 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", java, suites, mutants, seeds]
+        parts: ["backends,install,criterion", java, suites, "audit,fuzz", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:
           # Criterion compares against the last release.
           fetch-depth: 0
+      - name: Install cargo-audit and the advisory database
+        if: contains(matrix.parts, 'audit')
+        run: |
+          cargo install --locked cargo-audit
+          git clone --depth 1 https://github.com/RustSec/advisory-db "$RUNNER_TEMP/advisory-db"
+          echo "WEIR_ADVISORY_DB=$RUNNER_TEMP/advisory-db" >> "$GITHUB_ENV"
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" bash .ci/run --long --budget 2h --parts "${{ matrix.parts }}"
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
+mod audit;
 mod backends;
 mod bench;
 mod check;
@@ -95,6 +96,17 @@ enum Verb {
         #[arg(default_value = "")]
         only: String,
     },
+    /// Start Weir from configuration files in the forms that real deployments use
+    Configurations {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+        /// Also start Apache Kafka from the same files (needs Java and Maven)
+        #[arg(long)]
+        kafka: bool,
+    },
+    /// Check the licences of shipped dependencies, and Cargo.lock against security advisories
+    Audit,
     /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain
     Releases {
         /// Only the scenarios whose names contain this
@@ -258,6 +270,8 @@ fn main() -> ExitCode {
         Verb::Compat { suite: None, .. } => compat::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
         Verb::Procedures { only } => operations::procedures(&only),
+        Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
+        Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => rigs::attack(),
         Verb::Differential { seed, runs, only, rights } => {

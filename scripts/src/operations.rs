@@ -1,5 +1,6 @@
-//! `cargo xtask procedures` and `releases`: the manual's procedures and the upgrades, on real processes.
+//! `cargo xtask procedures`, `configurations` and `releases`: operational tests on real processes.
 
+use crate::kafka;
 use crate::python::install_python;
 use crate::steps::{self, Done, top};
 use std::path::Path;
@@ -11,7 +12,15 @@ const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 /// Runs the procedures whose names contain `only`.
 pub(crate) fn procedures(only: &str) -> Done {
     steps::build_programs(&["weir"])?;
-    run_script("procedures.py", only)
+    run_script("procedures.py", only, &[])
+}
+
+/// Runs the configuration tests whose names contain `only`, optionally also on Apache Kafka.
+pub(crate) fn configurations(only: &str, with_kafka: bool) -> Done {
+    steps::build_programs(&PROGRAMS)?;
+    let libs = with_kafka.then(|| kafka::libs_of(kafka::NEWEST)).transpose()?;
+    let env = libs.as_deref().map(|libs| ("KAFKA_LIBS", libs));
+    run_script("configurations.py", only, env.as_slice())
 }
 
 /// Builds each release once, and runs the upgrade tests whose names contain `only`.
@@ -20,10 +29,10 @@ pub(crate) fn releases(only: &str) -> Done {
     for commit in RELEASES {
         build_release(commit, &top().join("target/releases"))?;
     }
-    run_script("releases.py", only)
+    run_script("releases.py", only, &[])
 }
 
-fn run_script(script: &str, only: &str) -> Done {
+fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
     let python = match install_python("python-operations", &["confluent-kafka"]) {
         Ok(python) => python,
         Err(why) => {
@@ -31,7 +40,11 @@ fn run_script(script: &str, only: &str) -> Done {
             return Ok(());
         }
     };
-    steps::run(&python, &["-B", &format!("engine/weir/tests/operations/{script}"), only])
+    steps::run_with_env(
+        &python,
+        &["-B", &format!("engine/weir/tests/operations/{script}"), only],
+        env,
+    )
 }
 
 fn build_release(commit: &str, home: &Path) -> Done {

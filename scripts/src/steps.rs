@@ -15,10 +15,16 @@ pub(crate) fn top() -> PathBuf {
 
 /// Runs a command at the checkout's top with its output shown.
 pub(crate) fn run(program: &str, args: &[&str]) -> Done {
+    run_with_env(program, args, &[])
+}
+
+/// Runs a command like [`run`], with additional environment variables.
+pub(crate) fn run_with_env(program: &str, args: &[&str], env: &[(&str, &Path)]) -> Done {
     let shown = format!("{program} {}", args.join(" "));
     println!("==> {shown}");
     let start = Instant::now();
     let status = Command::new(program)
+        .envs(env.iter().copied())
         .args(args)
         .current_dir(top())
         .stdin(Stdio::null())

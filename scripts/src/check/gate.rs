@@ -50,7 +50,9 @@ pub(crate) fn run(without_compat: bool) -> Done {
     match without_compat {
         true => report.skip("real clients: --without-compat was given".to_owned()),
         // The longest jobs start first.
-        false => processes.extend([prebuilt(&["compat"]), prebuilt(&["procedures"])]),
+        false => {
+            processes.extend(["compat", "procedures", "configurations"].map(|job| prebuilt(&[job])))
+        }
     }
     processes.extend(jobs_of(Group::Process));
     processes.extend(tests.iter().filter_map(Test::job_as_cluster_of_one));

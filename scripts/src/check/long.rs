@@ -27,6 +27,10 @@ pub(crate) enum Part {
     Java,
     /// Test suites that the authors of Kafka clients wrote
     Suites,
+    /// Licences and security advisories of dependencies
+    Audit,
+    /// The fuzz tests, with a fresh seed and more inputs
+    Fuzz,
     /// A random sample of all mutants, or those that --mutants names
     Mutants,
     /// Fresh simulator seeds
@@ -39,10 +43,13 @@ enum Step {
     /// A subcommand of xtask, and the programs that it needs.
     Xtask(&'static [&'static str], &'static [&'static str]),
     Backends,
+    Fuzz,
     Mutants,
     Seeds,
 }
 
+/// The number of inputs that each fuzz test generates.
+const FUZZ_RUNS: u32 = 200_000;
 const JAVA: &[&str] = &["java", "mvn"];
 
 impl Part {
@@ -60,6 +67,7 @@ impl Part {
                 Xtask(&["compat", "java-groups"], JAVA),
                 Xtask(&["compat", "mixed"], JAVA),
                 Xtask(&["compat", "secure"], JAVA),
+                Xtask(&["configurations", "--kafka"], JAVA),
                 Xtask(&["differential"], JAVA),
                 Xtask(&["compat", "controllers"], JAVA),
                 Xtask(&["compat", "quorum"], JAVA),
@@ -77,6 +85,8 @@ impl Part {
                 Xtask(&["compat", "log-compaction-tester"], JAVA),
                 Xtask(&["compat", "connect"], JAVA),
             ],
+            Self::Audit => vec![Xtask(&["audit"], &[])],
+            Self::Fuzz => vec![Step::Fuzz],
             Self::Mutants => vec![Step::Mutants],
             Self::Seeds => vec![Step::Seeds],
         }
@@ -123,6 +133,7 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 None => run_within(&mut report, prebuilt(args), left),
             },
             Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
+            Step::Fuzz => run_fuzz_tests(&mut report, &tests, seed, deadline),
             Step::Mutants => {
                 let seconds = format!("{}s", share.as_secs().max(1));
                 let args = ["mutants", mutants.unwrap_or_default(), "--budget", &seconds];
@@ -163,6 +174,18 @@ fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) 
     }
     let left = deadline.saturating_duration_since(Instant::now());
     run_within(report, prebuilt(&["compat"]).without_io_uring(), left);
+}
+
+fn run_fuzz_tests(report: &mut Report, tests: &[Test], seed: u64, deadline: Instant) {
+    let job = |test: &Test| {
+        let job = test.job().env("WEIR_SEED", seed).env("WEIR_FUZZ_RUNS", FUZZ_RUNS);
+        job.labelled(&format!("WEIR_SEED={seed}")).until(deadline)
+    };
+    let jobs: Vec<Job> = tests.iter().filter(|test| test.is_fuzz()).map(job).collect();
+    if jobs.is_empty() {
+        return report.skip("fuzz tests: no unit test has `fuzz` in its name".to_owned());
+    }
+    run_step(report, "fuzz tests", &jobs, cores());
 }
 
 fn run_seeds(report: &mut Report, tests: &[Test], seed: u64, share: Duration) {

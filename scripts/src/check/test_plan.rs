@@ -74,7 +74,7 @@ impl Test {
             EXCLUSIVE => Group::Exclusive,
             ("loadgen", "anywhere" | "loads") => Group::TimingSensitive,
             _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
-            ("weir", "process" | "allocations") => Group::Process,
+            ("weir", "process" | "allocations") | ("loadgen", "outputs") => Group::Process,
             _ => Group::Unit,
         }
     }
@@ -86,6 +86,10 @@ impl Test {
 
     pub(crate) fn is_quick(&self) -> bool {
         self.group() == Group::Unit || self.is_in(&QUICK)
+    }
+
+    pub(crate) fn is_fuzz(&self) -> bool {
+        self.group() == Group::Unit && self.name.contains("fuzz")
     }
 
     pub(crate) fn runs_on_epoll_in_gate(&self) -> bool {
