@@ -5,6 +5,7 @@
 
 pub mod door;
 pub mod login;
+mod mapping_rules;
 pub mod names;
 mod protocol;
 mod renewed;
