@@ -3,15 +3,19 @@
 //! In: sockets, Kafka's `ssl.*` and `sasl.*` properties. Out: streams, and who has come. Never: what a request of somebody who has come means.
 #![forbid(unsafe_code)]
 
+mod cipher_suites;
 pub mod door;
+mod identity;
 pub mod login;
 mod mapping_rules;
 pub mod names;
 mod protocol;
 mod renewed;
+mod ssl_settings;
 mod stores;
 mod stream;
 pub mod tls;
+mod trust;
 
 pub use protocol::Protocol;
 pub use renewed::Renewed;

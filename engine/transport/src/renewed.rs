@@ -1,5 +1,6 @@
 //! What was made of files, and is made anew when they change: certificates end while a program runs.
 
+use crate::ssl_settings::LOCATIONS;
 use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,8 +10,6 @@ use std::time::{Duration, SystemTime};
 
 /// The files are looked at so often, when somebody needs what was made of them.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// The properties that name files.
-const FILES: [&str; 2] = ["ssl.keystore.location", "ssl.truststore.location"];
 
 /// Makes it.
 type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
@@ -39,7 +38,7 @@ impl<T> Version<T> {
 }
 
 fn stamp_of(properties: &BTreeMap<String, String>) -> Stamp {
-    let files = FILES.iter().filter_map(|name| properties.get(*name));
+    let files = LOCATIONS.iter().filter_map(|name| properties.get(*name));
     let stamp = |file: &String| {
         let found = std::fs::metadata(PathBuf::from(file)).ok()?;
         Some((found.modified().ok()?, found.len()))

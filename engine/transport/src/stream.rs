@@ -1,5 +1,6 @@
 //! The bytes between two ends of a connection: as they are, or within TLS.
 
+use crate::trust::rejection::to_io_error;
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Socket, was_interrupted};
@@ -54,10 +55,6 @@ impl PackedStream {
         });
         Stream { socket: Rc::new(self.socket), tls }
     }
-}
-
-fn broken(error: rustls::Error) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 impl Stream {
@@ -249,7 +246,7 @@ impl Tls {
             let read = before - rest.len();
             // Behind the other end's close_notify the session takes nothing: it would be offered for ever.
             buffer.take(if read == 0 { before } else { read });
-            let state = session.process_new_packets().map_err(broken)?;
+            let state = session.process_new_packets().map_err(to_io_error)?;
             any = true;
             if state.plaintext_bytes_to_read() > 0 {
                 break;

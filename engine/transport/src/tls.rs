@@ -1,137 +1,124 @@
-//! TLS as Kafka's `ssl.*` properties describe it, for both ends of a connection.
+//! The TLS configuration of a listener or a client, built from Kafka's `ssl.*` settings.
 
-use crate::stores::{ClientTrust, Store, Trust};
-use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+use crate::cipher_suites;
+use crate::identity::Identities;
+use crate::names::owner_of;
+use crate::ssl_settings::{Properties, get};
+use crate::trust::truststore::Truststore;
+use crate::trust::verifiers::{ClientVerifier, ServerVerifier};
+use crate::trust::warnings::problems;
+use rustls::{ClientConfig, ServerConfig, Side};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-const NO_KEY: &str = "ssl.keystore: there is no key in it";
-
-/// A store that a property names, or holds.
-fn store_of(
-    properties: &BTreeMap<String, String>,
-    of: &str,
-    held: &[&str],
-    password: Option<&str>,
-) -> Result<Option<Store>, String> {
-    let get = |name: &str| properties.get(name).filter(|value| !value.is_empty());
-    let held: Vec<&str> = held.iter().filter_map(|name| get(name)).map(String::as_str).collect();
-    if !held.is_empty() {
-        let store = Store::read(held.join("\n").as_bytes(), password);
-        return store.map(Some).map_err(|why| format!("ssl.{of}: {why}"));
-    }
-    let Some(path) = get(&format!("ssl.{of}.location")) else { return Ok(None) };
-    let named = |why: String| format!("ssl.{of}.location={path}: {why}");
-    let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
-    Store::read(&bytes, password).map(Some).map_err(named)
-}
-
-fn get<'p>(properties: &'p BTreeMap<String, String>, name: &str) -> Option<&'p str> {
-    properties.get(name).map(String::as_str).filter(|value| !value.is_empty())
-}
-
-/// Whom to trust.
-fn trusted(properties: &BTreeMap<String, String>) -> Result<Option<Store>, String> {
-    let (held, password) = (["ssl.truststore.certificates"], "ssl.truststore.password");
-    let trusted = store_of(properties, "truststore", &held, get(properties, password))?;
-    // Without this one that holds nobody would stand for everybody whom the system trusts.
-    if trusted.as_ref().is_some_and(|store| store.certificates.is_empty()) {
-        return Err("ssl.truststore: there is no certificate in it".to_owned());
-    }
-    Ok(trusted)
-}
-
-/// Who one is.
-fn own(properties: &BTreeMap<String, String>) -> Result<Option<Store>, String> {
-    let held = ["ssl.keystore.certificate.chain", "ssl.keystore.key"];
-    let password = get(properties, "ssl.key.password").or(get(properties, "ssl.keystore.password"));
-    store_of(properties, "keystore", &held, password)
-}
-
-fn versions(
-    properties: &BTreeMap<String, String>,
-) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
-    let versions: Vec<_> = match get(properties, "ssl.enabled.protocols") {
-        None => vec![&TLS13, &TLS12],
-        Some(wanted) => [("TLSv1.3", &TLS13), ("TLSv1.2", &TLS12)]
-            .into_iter()
-            .filter(|(name, _)| wanted.split(',').any(|one| one.trim() == *name))
-            .map(|(_, version)| version)
-            .collect(),
-    };
-    if versions.is_empty() {
-        return Err("ssl.enabled.protocols: TLSv1.3 or TLSv1.2 is expected".to_owned());
-    }
-    Ok(versions)
-}
-
-/// How a client speaks TLS, by these properties.
+/// Builds the TLS configuration of a client.
 ///
 /// # Errors
-/// The property that is wrong, and why.
+/// The error is one line that names the setting and the remedy. It holds no key and no password.
 pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<ClientConfig>, String> {
-    let (trusted, own) = (trusted(properties)?, own(properties)?);
-    let checks_name = properties
-        .get("ssl.endpoint.identification.algorithm")
-        .is_none_or(|algorithm| !algorithm.is_empty());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let trust = Trust::new(trusted.unwrap_or_default().certificates, checks_name, &provider)?;
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&versions(properties)?)
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(trust));
-    let config = match own {
-        None => config.with_no_client_auth(),
-        Some(Store { certificates, key: Some(key) }) => {
-            config.with_client_auth_cert(certificates, key).map_err(|error| {
-                format!("ssl.keystore: its certificate and key are of no use: {error}")
-            })?
-        }
-        Some(_) => return Err(NO_KEY.to_owned()),
+    check_store_types(properties)?;
+    let (provider, versions) = cipher_suites::enabled(properties, Side::Client)?;
+    let verification =
+        choice(properties, "enable.ssl.certificate.verification", &["true", "false", "1", "0"])?;
+    let verifies_chain = !matches!(verification, Some("false" | "0"));
+    let verifier = ServerVerifier {
+        verifies_host_name: verifies_host_name(properties)?,
+        truststore: verifies_chain.then(|| Truststore::of_client(properties)).transpose()?,
+        algorithms: provider.signature_verification_algorithms,
     };
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&versions)
+        .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(Arc::new(match Identities::load(properties)? {
+        Some(identities) => builder.with_client_cert_resolver(Arc::new(identities)),
+        None => builder.with_no_client_auth(),
+    }))
+}
+
+/// Builds the TLS configuration of a listener.
+///
+/// # Errors
+/// The error is one line that names the setting and the remedy. It holds no key and no password.
+pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
+    check_store_types(properties)?;
+    verifies_host_name(properties)?;
+    let (provider, versions) = cipher_suites::enabled(properties, Side::Server)?;
+    let identities = Identities::load(properties)?.ok_or(
+        "a TLS listener needs a certificate and its private key; set ssl.keystore.location, or \
+         ssl.keystore.key and ssl.keystore.certificate.chain",
+    )?;
+    let algorithms = provider.signature_verification_algorithms;
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&versions)
+        .map_err(|error| format!("ssl.enabled.protocols: {error}"))?;
+    let builder = match choice(properties, "ssl.client.auth", &["none", "requested", "required"])? {
+        None | Some("none") => builder.with_no_client_auth(),
+        Some(mode) => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+            truststore: Truststore::of_listener(properties)?,
+            is_required: mode == "required",
+            algorithms,
+        })),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(identities));
+    config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
     Ok(Arc::new(config))
 }
 
-/// How a listener speaks TLS, by these properties.
+/// Returns one line for each reason why peers will reject a listener's own certificates.
 ///
-/// # Errors
-/// The property that is wrong, and why.
-pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
-    let Some(Store { certificates, key }) = own(properties)? else {
-        return Err(
-            "a listener with TLS needs a certificate and its key: ssl.keystore.location".to_owned()
-        );
+/// A keystore that cannot be loaded yields no warning, because [`server_config`] reports it.
+#[must_use]
+pub fn certificate_warnings(properties: &BTreeMap<String, String>) -> Vec<String> {
+    let Ok(Some(Identities { label, entries })) = Identities::load(properties) else {
+        return Vec::new();
     };
-    let key = key.ok_or(NO_KEY)?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&versions(properties)?)
-        .map_err(|error| error.to_string())?;
-    let asked = get(properties, "ssl.client.auth").unwrap_or("none");
-    let is_mandatory = match asked.to_ascii_lowercase().as_str() {
-        "none" => None,
-        "requested" => Some(false),
-        "required" => Some(true),
-        _ => {
-            return Err(format!(
-                "ssl.client.auth={asked}: none, requested or required is expected"
-            ));
+    let mut warnings = Vec::new();
+    for (index, certificate) in entries.iter().flat_map(|entry| entry.cert.iter().enumerate()) {
+        for problem in problems(certificate, index == 0) {
+            let subject = owner_of(certificate).unwrap_or_default();
+            warnings.push(format!("{label}: peers may reject {subject:?}: {problem}"));
         }
-    };
-    let config = match is_mandatory {
-        None => config.with_no_client_auth(),
-        Some(is_mandatory) => {
-            let known = trusted(properties)?.ok_or_else(|| {
-                format!("ssl.client.auth={asked} needs ssl.truststore.location: whose certificates count")
-            })?;
-            let trust = ClientTrust::new(known.certificates, is_mandatory, &provider)?;
-            config.with_client_cert_verifier(Arc::new(trust))
+    }
+    warnings
+}
+
+/// Reads a setting that has a fixed set of values, ignoring case.
+fn choice(
+    properties: &Properties,
+    name: &str,
+    values: &[&'static str],
+) -> Result<Option<&'static str>, String> {
+    let Some(value) = get(properties, name) else { return Ok(None) };
+    match values.iter().find(|known| known.eq_ignore_ascii_case(value.trim())) {
+        Some(known) => Ok(Some(known)),
+        None => {
+            Err(format!("{name}: the value is not supported; use one of {}", values.join(", ")))
         }
-    };
-    let config = config.with_single_cert(certificates, key);
-    let config = config
-        .map_err(|error| format!("ssl.keystore: its certificate and key are of no use: {error}"))?;
-    Ok(Arc::new(config))
+    }
+}
+
+fn check_store_types(properties: &Properties) -> Result<(), String> {
+    for name in ["ssl.keystore.type", "ssl.truststore.type"] {
+        choice(properties, name, &["JKS", "PKCS12", "PEM"]).map_err(|error| {
+            format!(
+                "{error}, and convert the store: keytool -importkeystore -srckeystore OLD -srcstoretype TYPE \
+                 -destkeystore NEW.p12 -deststoretype PKCS12"
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// For this setting alone, an empty value differs from no value: it turns the verification off.
+fn verifies_host_name(properties: &Properties) -> Result<bool, String> {
+    let name = "ssl.endpoint.identification.algorithm";
+    match properties.get(name).map(|value| value.trim().to_ascii_lowercase()).as_deref() {
+        None | Some("https") => Ok(true),
+        Some("" | "none") => Ok(false),
+        Some(_) => Err(format!(
+            "{name}: the value is not supported; use https, or an empty value to turn host name verification off"
+        )),
+    }
 }
