@@ -14,6 +14,8 @@ mod renewed;
 mod ssl_settings;
 mod stores;
 mod stream;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 mod trust;
 

@@ -1,0 +1,7 @@
+//! Tests of the TLS settings through in-memory handshakes, and random tests of the parsers.
+
+mod fixtures;
+mod formats;
+mod parsers;
+mod settings;
+mod verification;
