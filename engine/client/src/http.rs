@@ -10,6 +10,16 @@ use transport::Stream;
 
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const INVALID_SCHEME: &str = "the URL must start with http:// or https://";
+/// The error codes of a token endpoint (RFC 6749, section 5.2).
+const OAUTH_ERRORS: [&str; 6] = [
+    "invalid_request",
+    "invalid_client",
+    "invalid_grant",
+    "unauthorized_client",
+    "unsupported_grant_type",
+    "invalid_scope",
+];
 
 /// The body of `http://HOST:PORT/PATH`.
 ///
@@ -47,14 +57,18 @@ async fn post(
     body: &str,
     tls: &Arc<ClientConfig>,
 ) -> Result<String, String> {
-    let (scheme, rest) = url.split_once("://").ok_or_else(|| format!("{url}: no URL"))?;
+    let (scheme, rest) = url.split_once("://").ok_or(INVALID_SCHEME)?;
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let (port, tls) = match scheme {
         "https" => (443, Some(tls)),
         "http" => (80, None),
-        _ => return Err(format!("{url}: http:// or https:// is expected")),
+        _ => return Err(INVALID_SCHEME.to_owned()),
     };
     let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    // Connection errors quote the address, so it must not contain credentials.
+    if host.contains(['@', '?']) || (host.contains(':') && !has_port && !host.ends_with(']')) {
+        return Err("the URL must have the form SCHEME://HOST[:PORT][/PATH]".to_owned());
+    }
     let address = if has_port { host.to_owned() } else { format!("{host}:{port}") };
     let stream = connect(&address, tls).await?;
     let length = body.len();
@@ -89,8 +103,24 @@ async fn answer_to(stream: &Stream, request: &str) -> Result<String, String> {
     let (head, body) = answer.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
+        status if has_credentials(request) => Err(error_codes(status.unwrap_or_default(), body)),
         _ => Err(format!("{} {}", head.lines().next().unwrap_or_default(), body.trim())),
     }
+}
+
+fn has_credentials(request: &str) -> bool {
+    let has_query = request.lines().next().is_some_and(|line| line.contains('?'));
+    request.contains("\r\nAuthorization: ") || (request.starts_with("POST") && has_query)
+}
+
+/// Describes an error response by its codes alone, because its text may echo the credentials.
+fn error_codes(status: &str, body: &str) -> String {
+    let status: String = status.chars().take_while(char::is_ascii_digit).take(3).collect();
+    let body: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+    let oauth = OAUTH_ERRORS.into_iter().find(|code| body["error"] == *code).map(str::to_owned);
+    let registry = body["error_code"].as_u64().map(|code| format!("error code {code}"));
+    let code = oauth.or(registry).map(|code| format!(" ({code})")).unwrap_or_default();
+    format!("the server responded with HTTP status {status}{code}")
 }
 
 #[cfg(test)]
@@ -98,6 +128,13 @@ mod tests {
     use super::*;
     use runtime::socket::Listener;
     use runtime::{Io, Runtime};
+
+    #[test]
+    fn an_error_response_is_reduced_to_its_codes() {
+        let body = r#"{"error": "invalid_client", "error_description": "hunter2 is wrong"}"#;
+        assert!(error_codes("401", body).ends_with("status 401 (invalid_client)"));
+        assert!(error_codes("400", r#"{"error": "hunter2"}"#).ends_with("status 400"));
+    }
 
     #[test]
     fn a_server_that_never_answers_is_given_up() {

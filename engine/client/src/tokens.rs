@@ -4,6 +4,7 @@ use crate::http::post_form;
 use access::jaas::Login;
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use model::text::redacted;
 use runtime::clock;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
@@ -132,6 +133,7 @@ impl Tokens {
                     return Ok(known.token.clone());
                 }
                 let answer = post_form(url, authorization, form, tls).await;
+                let url = redacted(url);
                 let answer = answer.map_err(|why| format!("no token from {url}: {why}"))?;
                 let fetched = read_answer(&answer, now_ms).ok_or_else(|| {
                     format!("no token from {url}: there is no access_token in its answer")

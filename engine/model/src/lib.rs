@@ -18,6 +18,7 @@ pub mod record;
 pub mod record_batch;
 pub mod record_walk;
 pub mod rest;
+pub mod text;
 pub mod topic;
 pub mod varint;
 

@@ -98,8 +98,9 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         }
         say!("controller {id} votes, too, and does not answer at {address}");
     }
+    say!("");
     say!(
-        "\nAll metadata after offset {offset} is lost: topics, configuration and ISR changes. Acknowledged records may \
+        "All metadata after offset {offset} is lost: topics, configuration and ISR changes. Acknowledged records may \
          be lost with it. If several controllers remain, choose the one with the highest epoch and offset."
     );
     if !execute {
@@ -107,14 +108,16 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         return Ok(());
     }
     survivor.decide_alone().await?;
+    say!("Controller {node_id} decides alone from now on. Next:");
+    say!("  1. Start it, and restart the other brokers that remain.");
     say!(
-        "Controller {node_id} decides alone from now on. Next:\n  \
-         1. Start it, and restart the other brokers that remain.\n  \
-         2. Run `weir cluster elect-leaders --unclean --all-topics` to give every offline partition a leader.\n  \
-         3. Run `weir rejoin DIR --execute` on each lost node that comes back, before it starts.\n  \
-         4. Run `weir cluster add-controller HOST:PORT` for each new or returning controller.\n\
-         Partitions refuse acks=all until their ISR has min.insync.replicas members again."
+        "  2. Run `weir cluster elect-leaders --unclean --all-topics` to give every offline partition a leader."
     );
+    say!(
+        "  3. Run `weir rejoin DIR --execute` on each lost node that comes back, before it starts."
+    );
+    say!("  4. Run `weir cluster add-controller HOST:PORT` for each new or returning controller.");
+    say!("Partitions refuse acks=all until their ISR has min.insync.replicas members again.");
     Ok(())
 }
 

@@ -14,16 +14,17 @@ use storage::{LeftTails, StorageError};
 
 const DAMAGED: u8 = 3;
 
+/// Prints one line, with control characters escaped.
 macro_rules! say {
     ($($arg:tt)*) => {
         // A closed pipe is no failure of ours.
-        let _ = writeln!(std::io::stdout(), $($arg)*);
+        let _ = writeln!(std::io::stdout(), "{}", model::text::printable(&format!($($arg)*)));
     };
 }
 pub(crate) use say;
 
 pub(crate) fn complain(what: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "weir: {what}");
+    let _ = writeln!(std::io::stderr(), "weir: {}", model::text::printable(&what.to_string()));
 }
 
 pub(crate) fn on_runtime<T>(body: impl Future<Output = T>) -> Option<T> {
@@ -52,7 +53,11 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
             }
             match storage::tools::inspect::inspect(file, details).await {
                 Ok(inspected) => {
-                    say!("{}: {}", file.display(), inspected.text.trim_end());
+                    let mut lines = inspected.text.lines();
+                    say!("{}: {}", file.display(), lines.next().unwrap_or_default());
+                    for line in lines {
+                        say!("{line}");
+                    }
                     for damage in &inspected.damage {
                         say!("  DAMAGED: {damage}");
                         worst = worst.max(DAMAGED);

@@ -3,6 +3,7 @@
 //! Whoever has something to say never waits for whoever reads it: what does not fit the queue is dropped and counted,
 //! and of many lines of one cause the first ones are written.
 
+use model::text::printable;
 use runtime::clock::{self, Nanos};
 use runtime::thread;
 use std::cell::RefCell;
@@ -97,9 +98,10 @@ pub fn flush() {
     }
 }
 
+/// Formats one event as exactly one line, even if it contains a name that a client chose.
 fn formatted(level: &str, text: &str) -> String {
     let stamp = storage::tools::inspect::time_of(clock::unix_ms());
-    format!("{stamp} {level} {text}\n")
+    format!("{stamp} {level} {}\n", printable(text))
 }
 
 /// Writes one line: time, level, text.
@@ -185,5 +187,15 @@ pub(crate) fn remedy(error: &storage::StorageError) -> &'static str {
             "; restore it from a backup, or look at it with `weir repair` and let it cut what is lost"
         }
         _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_forge_a_log_line() {
+        assert!(formatted("WARN", "a\nb\x1b").ends_with(" WARN a\\nb\\u{1b}\n"));
     }
 }

@@ -12,6 +12,7 @@ use crate::log::left_tails::{KeptSlab, is_label};
 use crate::log::recovery::{Walk, Walked, walk};
 use crate::log::retain::decode_start;
 use crate::log::segment_files::parse_stem;
+use model::text::printable;
 use model::{Compression, LeaderEpoch, Offset, RecordBatch, crc32c};
 use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
@@ -34,7 +35,9 @@ pub struct Inspected {
 }
 
 macro_rules! say {
-    ($out:expr, $($arg:tt)*) => { writeln!($out.text, $($arg)*).expect("a string takes text") };
+    ($out:expr, $($arg:tt)*) => {
+        writeln!($out.text, "{}", printable(&format!($($arg)*))).expect("a string takes text")
+    };
 }
 
 /// Reads one file and says what is in it; with `details` every batch, frame and entry.

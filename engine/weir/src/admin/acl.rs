@@ -1,7 +1,7 @@
 //! `weir acl`: who may do what.
 
 use super::failures::{all_fine, refused};
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use access::acl::{CLUSTER, Kind, Operation};
 use clap::{Args, Subcommand};
 use client::Cluster;
@@ -217,7 +217,7 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
         .map(|one| refused(&rule.principal, one.error_code, one.error_message.as_deref()))
         .collect();
     all_fine(failed)?;
-    print(&format!("{}: {count} rules made\n", rule.principal));
+    print_line(&format!("{}: {count} rules made", rule.principal));
     Ok(())
 }
 
@@ -250,6 +250,6 @@ async fn remove(
         failed.map(|one| refused("ACLs", one.error_code, one.error_message.as_deref())).collect();
     all_fine(failed)?;
     let count: usize = told.filter_results.iter().map(|one| one.matching_acls.len()).sum();
-    print(&format!("{count} rules removed\n"));
+    print_line(&format!("{count} rules removed"));
     Ok(())
 }

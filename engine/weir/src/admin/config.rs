@@ -2,9 +2,10 @@
 
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
+use model::text::{REDACTED, is_secret_name, redacted};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
@@ -81,11 +82,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 if all || entry.config_source != SOURCE_DEFAULT {
                     let mut row = vec![
                         json!(entry.name),
-                        json!(if entry.is_sensitive {
-                            Some("***".to_owned())
-                        } else {
-                            entry.value
-                        }),
+                        json!(displayed_value(&entry)),
                         json!(source(entry.config_source)),
                         json!(entry.read_only),
                     ];
@@ -109,6 +106,15 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
+/// Brokers do not mark every secret as sensitive, for example the credentials in a URL.
+fn displayed_value(entry: &DescribeConfigsEntry) -> Option<String> {
+    if entry.is_sensitive || is_secret_name(&entry.name) {
+        return Some(REDACTED.to_owned());
+    }
+    let value = entry.value.as_deref()?;
+    Some(if value.contains("://") { redacted(value) } else { value.to_owned() })
+}
+
 /// Gives a setting a value.
 pub(crate) fn set(name: &str, value: &str) -> IncrementalConfig {
     let (name, value) = (name.to_owned(), Some(value.to_owned()));
@@ -128,7 +134,7 @@ async fn alter_and_tell(
     dry_run: bool,
 ) -> Result<(), String> {
     alter(cluster, kind, name, changes, dry_run).await?;
-    print(&format!("{name}: {}\n", if dry_run { "checked, not changed" } else { "changed" }));
+    print_line(&format!("{name}: {}", if dry_run { "checked, not changed" } else { "changed" }));
     Ok(())
 }
 

@@ -1,6 +1,10 @@
 //! What a broker refused, in words.
 
 use model::ErrorCode;
+use std::sync::LazyLock;
+
+/// Separates the failures within one error. It is random so that no name can contain it.
+static SEPARATOR: LazyLock<String> = LazyLock::new(|| format!("\n{:x}\n", runtime::random::seed()));
 
 /// An error in words: what it was about, Kafka's name of it, and what the broker said.
 pub(super) fn refused(what: &str, code: i16, said: Option<&str>) -> String {
@@ -11,5 +15,10 @@ pub(super) fn refused(what: &str, code: i16, said: Option<&str>) -> String {
 
 /// All of them in one text, or fine.
 pub(super) fn all_fine(failures: Vec<String>) -> Result<(), String> {
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\nweir: ")) }
+    if failures.is_empty() { Ok(()) } else { Err(failures.join(&SEPARATOR)) }
+}
+
+/// Splits an error into the failures that [`all_fine`] joined, to print each on its own line.
+pub(super) fn split(error: &str) -> impl Iterator<Item = &str> {
+    error.split(SEPARATOR.as_str())
 }

@@ -4,7 +4,7 @@ use super::failures::{all_fine, refused};
 use super::offsets::{EARLIEST, LATEST, Partition, list};
 use super::share_group::{self, ShareOffset};
 use super::streams_group;
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use clap::{ArgGroup, Subcommand};
 use client::Cluster;
 use model::ErrorCode;
@@ -394,7 +394,7 @@ async fn describe(
             ]);
         }
         if format == Format::Table && shown.members.is_empty() {
-            print(&format!("group {group} has no members ({})\n", shown.state));
+            print_line(&format!("group {group} has no members ({})", shown.state));
         }
     }
     view.show(format);
@@ -460,7 +460,7 @@ async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result<(), String
         let response: DeleteGroupsResponse = cluster.ask_at(&address, &request).await?;
         for result in response.results {
             if result.error_code == 0 {
-                print(&format!("{}: deleted\n", result.group_id));
+                print_line(&format!("{}: deleted", result.group_id));
             } else {
                 failures.push(refused(&result.group_id, result.error_code, None));
             }
@@ -514,7 +514,7 @@ async fn delete_offsets(
         topics.dedup();
         let told = share_group::forget(cluster, &group, topics).await?;
         let forgotten = told.iter().filter_map(|told| told.as_ref().ok());
-        forgotten.for_each(|topic| print(&format!("{topic}: forgotten\n")));
+        forgotten.for_each(|topic| print_line(&format!("{topic}: forgotten")));
         return all_fine(told.into_iter().filter_map(Result::err).collect());
     }
     let mut by_topic: BTreeMap<String, Vec<OffsetDeletePartition>> = BTreeMap::new();
@@ -534,7 +534,7 @@ async fn delete_offsets(
         for partition in topic.partitions {
             let what = format!("{}-{}", topic.name, partition.partition_index);
             if partition.error_code == 0 {
-                print(&format!("{what}: forgotten\n"));
+                print_line(&format!("{what}: forgotten"));
             } else {
                 failures.push(refused(&what, partition.error_code, None));
             }
@@ -612,7 +612,7 @@ async fn reset(
     }
     view.show(format);
     if !execute && format == Format::Table {
-        print("nothing was changed: add --execute to do it\n");
+        print_line("nothing was changed: add --execute to do it");
     }
     Ok(())
 }

@@ -19,6 +19,7 @@ mod view;
 use crate::admin::view::Format;
 use clap::{Args, FromArgMatches, Subcommand};
 use client::{Cluster, CommandConfig, Settings};
+use model::text::{Secrets, printable};
 use runtime::{Io, Runtime};
 use std::io::Write;
 use std::process::ExitCode;
@@ -117,6 +118,10 @@ pub(crate) fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
 }
 
 fn failed(why: &str) -> ExitCode {
-    let _ = writeln!(std::io::stderr(), "weir: {why}");
+    // A broker may quote the value of a setting that it rejects.
+    let secrets = Secrets::of(std::env::args_os().chain(std::env::var_os("WEIR_BOOTSTRAP_SERVER")));
+    for failure in failures::split(why) {
+        let _ = writeln!(std::io::stderr(), "weir: {}", printable(&secrets.redact(failure)));
+    }
     ExitCode::FAILURE
 }

@@ -3,7 +3,7 @@
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
 use super::offsets::{EARLIEST, LATEST, Partition, list};
-use super::view::{Format, View, print, print_json};
+use super::view::{Format, View, print_json, print_line};
 use clap::{ArgAction, Subcommand};
 use client::Cluster;
 use model::ErrorCode;
@@ -111,7 +111,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 .filter(|result| result.error_code != 0)
                 .map(|r| refused(&r.name, r.error_code, r.error_message.as_deref()));
             all_fine(failures.collect())?;
-            print(&format!("{topic}: {partitions} partitions{}\n", told(dry_run.dry_run)));
+            print_line(&format!("{topic}: {partitions} partitions{}", told(dry_run.dry_run)));
             Ok(())
         }
         Verb::Delete { topics, if_exists } => delete(cluster, topics, if_exists).await,
@@ -195,9 +195,9 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
             Format::Table => {
                 let set: Vec<String> = settings.iter().map(|(n, v)| format!("{n}={v}")).collect();
                 let internal = if topic.is_internal { "  internal" } else { "" };
-                print(&format!("{name}  id {}{internal}  {}\n", topic.topic_id, set.join(" ")));
-                print(&view.table());
-                print("\n");
+                print_line(&format!("{name}  id {}{internal}  {}", topic.topic_id, set.join(" ")));
+                view.show(Format::Table);
+                print_line("");
             }
         }
     }
@@ -257,7 +257,7 @@ async fn create(
     if !dry_run {
         until_known(cluster, &name).await?;
     }
-    print(&format!("{name}: {what}{}\n", told(dry_run)));
+    print_line(&format!("{name}: {what}{}", told(dry_run)));
     Ok(())
 }
 
@@ -288,9 +288,9 @@ async fn delete(cluster: &mut Cluster, topics: Vec<String>, if_exists: bool) -> 
     for result in response.responses {
         let name = result.name.unwrap_or_default();
         match ErrorCode::from_code(result.error_code) {
-            ErrorCode::None => print(&format!("{name}: deleted\n")),
+            ErrorCode::None => print_line(&format!("{name}: deleted")),
             ErrorCode::UnknownTopicOrPartition if if_exists => {
-                print(&format!("{name}: was not there\n"));
+                print_line(&format!("{name}: was not there"));
             }
             _ => {
                 failures.push(refused(&name, result.error_code, result.error_message.as_deref()));
@@ -321,6 +321,6 @@ async fn trim(
     if result.error_code != 0 {
         return Err(refused(&format!("{topic}-{partition}"), result.error_code, None));
     }
-    print(&format!("{topic}-{partition}: starts at offset {}\n", result.low_watermark));
+    print_line(&format!("{topic}-{partition}: starts at offset {}", result.low_watermark));
     Ok(())
 }

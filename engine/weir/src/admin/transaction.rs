@@ -2,7 +2,7 @@
 
 use super::failures::{all_fine, refused};
 use super::offsets::leaders_of;
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use clap::Subcommand;
 use client::Cluster;
 use model::ErrorCode;
@@ -228,8 +228,8 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
         let response: InitProducerIdResponse = cluster.ask_at(&coordinator, &request).await?;
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {
-                print(&format!(
-                    "{id}: no transaction is open; its producer must begin anew (epoch {} now)\n",
+                print_line(&format!(
+                    "{id}: no transaction is open; its producer must begin anew (epoch {} now)",
                     response.producer_epoch
                 ));
                 return Ok(());
@@ -272,7 +272,7 @@ async fn abort_hanging(
     let error = topics.flat_map(|topic| topic.partitions).map(|p| p.error_code).next();
     match error {
         Some(0) => {
-            print(&format!("{place}: the transaction at offset {start_offset} is aborted\n"));
+            print_line(&format!("{place}: the transaction at offset {start_offset} is aborted"));
             Ok(())
         }
         Some(error) => Err(refused(&place, error, None)),

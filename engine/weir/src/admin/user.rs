@@ -1,7 +1,7 @@
 //! `weir user`: who may log in by SCRAM.
 
 use super::failures::{all_fine, refused};
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use access::scram::Hash;
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
@@ -71,7 +71,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 let upsertion = salted(&name, &password, hash, iterations);
                 alter(cluster, Vec::new(), vec![upsertion]).await?;
             }
-            print(&format!("{name}: may log in\n"));
+            print_line(&format!("{name}: may log in"));
             Ok(())
         }
         Verb::Delete { name } => {
@@ -84,7 +84,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 let deletion = ScramDeletion { name: name.clone(), mechanism: hash.number() };
                 alter(cluster, vec![deletion], Vec::new()).await?;
             }
-            print(&format!("{name}: deleted\n"));
+            print_line(&format!("{name}: deleted"));
             Ok(())
         }
     }
@@ -111,7 +111,8 @@ fn password_of(file: &str) -> Result<String, String> {
         "-" => std::io::stdin().read_to_string(&mut text).map(|_| ()),
         _ => std::fs::read_to_string(file).map(|read| text = read),
     };
-    read.map_err(|error| format!("--password-file {file}: {error}"))?;
+    // The error omits the path, in case the operator passed the password itself.
+    read.map_err(|error| format!("--password-file: cannot read the file: {error}"))?;
     match text.lines().next().filter(|line| !line.is_empty()) {
         Some(line) => Ok(line.to_owned()),
         None => Err(format!("--password-file {file}: its first line is empty")),

@@ -1,6 +1,7 @@
 //! Tables for people, JSON for programs, from the same rows.
 
 use clap::ValueEnum;
+use model::text::{is_unprintable, printable};
 use serde_json::{Map, Value};
 use std::io::Write;
 
@@ -75,27 +76,60 @@ impl View {
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => printable(text).into_owned(),
         Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(","),
-        other => other.to_string(),
+        other => printable(&other.to_string()).into_owned(),
     }
 }
 
 /// Writes to standard output; one that is closed is no error.
-pub(crate) fn print(text: &str) {
+fn print(text: &str) {
     let mut out = std::io::stdout();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
+/// Prints one line, with control characters escaped.
+pub(crate) fn print_line(line: &str) {
+    print(&format!("{}\n", printable(line)));
+}
+
 pub(crate) fn print_json(value: &Value) {
     let text = serde_json::to_string_pretty(value).expect("a value becomes text");
-    print(&format!("{text}\n"));
+    print_json_text(&format!("{text}\n"));
+}
+
+/// Prints a document that is already serialized.
+pub(crate) fn print_json_text(json: &str) {
+    print(&printable_json(json));
+}
+
+/// Escapes the control characters that JSON allows in strings. The parsed value is unchanged.
+fn printable_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if character != '\n' && is_unprintable(character) {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_name_cannot_forge_a_row_and_json_keeps_it_exactly() {
+        let mut view = View::new(&["GROUP"]);
+        view.row(vec![json!("a\nb\u{9b}")]);
+        assert_eq!(view.table(), "GROUP\na\\nb\\u{9b}\n");
+        let json = printable_json(&view.json().to_string());
+        assert!(json.is_ascii());
+        assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), view.json());
+    }
 
     #[test]
     fn columns_line_up_and_json_keeps_types() {

@@ -2,7 +2,7 @@
 
 use super::known::{all_partitions, quorum, registered, tell};
 use super::{elections, reassign, throttle};
-use crate::admin::view::print;
+use crate::admin::view::print_line;
 use clap::Args;
 use client::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,10 +70,10 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     let ids = takers(&brokers, &asked.without, &shadows(cluster, &brokers).await?)?;
     let plan = reassign::work_out(cluster, &ids, Vec::new(), asked.replication_factor).await?;
     if !asked.execute {
-        print(&match reassign::under_way(cluster, &brokers).await?.len() {
-            _ if !plan.is_empty() => "--execute does it\n".to_owned(),
-            0 => "nothing is to be done\n".to_owned(),
-            moving => format!("{moving} partitions are on their way: --execute waits for them\n"),
+        print_line(&match reassign::under_way(cluster, &brokers).await?.len() {
+            _ if !plan.is_empty() => "--execute does it".to_owned(),
+            0 => "nothing is to be done".to_owned(),
+            moving => format!("{moving} partitions are on their way: --execute waits for them"),
         });
         return Ok(());
     }
@@ -101,7 +101,7 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     }
     let counts = counts(cluster).await?;
     for broker in brokers.iter().map(|one| one.broker_id) {
-        print(&format!("broker {broker}: {} replicas\n", counts.get(&broker).unwrap_or(&0)));
+        print_line(&format!("broker {broker}: {} replicas", counts.get(&broker).unwrap_or(&0)));
     }
     if let Some((id, left)) = counts.iter().find(|(id, _)| asked.without.contains(id)) {
         return Err(format!(

@@ -2,7 +2,7 @@
 
 use super::known::{now_ms, registered, tell};
 use crate::admin::failures::refused;
-use crate::admin::view::{Format, View, print};
+use crate::admin::view::{Format, View, print_line};
 use client::Cluster;
 use model::{ErrorCode, TopicId};
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let mut all = quorum.observers.iter().chain(&quorum.current_voters);
     let itself = all.find(|one| one.log_end_offset >= 0).filter(|_| quorum.error_code != 0);
     let Some(itself) = itself else {
-        print(&format!("the controller at {address} already has a vote\n"));
+        print_line(&format!("the controller at {address} already has a vote"));
         return Ok(());
     };
     let votes_in = |quorum: &DescribedQuorumPartition| {
@@ -104,7 +104,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     };
     let id = itself.replica_id;
     if votes_in(&known(cluster).await?.0) {
-        print(&format!("controller {id} already has a vote\n"));
+        print_line(&format!("controller {id} already has a vote"));
         return Ok(());
     }
     let node = told.nodes.iter().find(|node| node.node_id == id);
@@ -126,7 +126,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     if may_be_done && !votes_in(&quorum) {
         return Err(refusal());
     }
-    print(&format!("controller {id} votes now, one of {}\n", quorum.current_voters.len()));
+    print_line(&format!("controller {id} votes now, one of {}", quorum.current_voters.len()));
     advise(&quorum);
     Ok(())
 }
@@ -150,7 +150,7 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
     if told.error_code != 0 && !is_done {
         return Err(refused("remove-controller", told.error_code, told.error_message.as_deref()));
     }
-    print(&format!("controller {id} has no vote any more\n"));
+    print_line(&format!("controller {id} has no vote any more"));
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use super::known::tell;
 use crate::admin::failures::{all_fine, refused};
-use crate::admin::view::{Format, View, print};
+use crate::admin::view::{Format, View, print_line};
 use clap::Args;
 use client::Cluster;
 use serde_json::json;
@@ -145,7 +145,7 @@ impl Move {
             }
         }
         let are = if self.wait { "are in" } else { "are on their way to" };
-        print(&format!("{} partitions {are} {path}\n", chosen.len()));
+        print_line(&format!("{} partitions {are} {path}", chosen.len()));
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use super::known::{TIMEOUT_MS, all_partitions};
 use crate::admin::failures::{all_fine, refused};
-use crate::admin::view::print;
+use crate::admin::view::print_line;
 use client::Cluster;
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -51,6 +51,6 @@ pub(super) async fn elect(
             }
         }
     }
-    print(&format!("{elected} partitions have another leader\n"));
+    print_line(&format!("{elected} partitions have another leader"));
     all_fine(failures)
 }

@@ -1,9 +1,11 @@
 //! What a cluster says of its brokers and partitions.
 
 use crate::admin::config;
+use crate::admin::failures;
 use crate::admin::failures::refused;
 use crate::admin::offsets::Partition;
 use client::Cluster;
+use model::text::printable;
 use std::collections::BTreeMap;
 use std::io::Write;
 use wire::ApiKey;
@@ -48,7 +50,9 @@ pub(super) async fn all_partitions(
 
 /// For people who read along; standard output is the plan's.
 pub(super) fn tell(text: &str) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    for line in failures::split(text) {
+        let _ = writeln!(std::io::stderr(), "{}", printable(line));
+    }
 }
 
 pub(super) fn lacks(partition: &MetadataPartition) -> Vec<i32> {

@@ -14,7 +14,7 @@ use self::known::{all_partitions, in_sync_min, lacks, needed, quorum, registered
 use super::failures::refused;
 use super::offsets::Partition;
 use super::topic::sizes_by_broker;
-use super::view::{Format, View, print};
+use super::view::{Format, View, print_line};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::{Value, json};
@@ -243,6 +243,6 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
         let what = format!("broker {broker_id}");
         return Err(refused(&what, told.error_code, told.error_message.as_deref()));
     }
-    print(&format!("broker {broker_id} is forgotten\n"));
+    print_line(&format!("broker {broker_id} is forgotten"));
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::throttle;
 use crate::admin::failures::{all_fine, refused};
 use crate::admin::offsets::Partition;
 use crate::admin::topic::sizes_by_broker;
-use crate::admin::view::{Format, View, print};
+use crate::admin::view::{Format, View, print_json_text, print_line};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use model::ErrorCode;
@@ -78,15 +78,15 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             match out {
                 Some(path) => write(&path, &plan),
                 None => {
-                    print(&text_of(&plan));
+                    print_json_text(&text_of(&plan));
                     Ok(())
                 }
             }
         }
         Verb::Execute { plan, undo, throttle } => {
             let done = execute(cluster, &read(&plan)?, undo.as_deref(), throttle).await?;
-            print(&format!(
-                "{done} partitions are on their way; see `weir cluster reassign verify {}`\n",
+            print_line(&format!(
+                "{done} partitions are on their way; see `weir cluster reassign verify {}`",
                 plan.display()
             ));
             Ok(())
@@ -520,7 +520,7 @@ async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), St
     // Some of a plan may have arrived, or never have been begun.
     let planned = plan.into_iter().flatten().map(|one| &one.topic);
     end_throttle(cluster, stops.iter().map(|(topic, _)| topic).chain(planned)).await?;
-    print(&format!("{done} partitions stay where they were\n"));
+    print_line(&format!("{done} partitions stay where they were"));
     Ok(())
 }
 

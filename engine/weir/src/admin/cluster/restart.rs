@@ -3,7 +3,7 @@
 use super::known::{all_partitions, in_sync_min, lacks, needed, now_ms, quorum, registered, tell};
 use super::reassign;
 use crate::admin::offsets::Partition;
-use crate::admin::view::{Format, View, print};
+use crate::admin::view::{Format, View, print_line};
 use client::Cluster;
 use model::ErrorCode;
 use model::TopicId;
@@ -185,7 +185,7 @@ pub(super) async fn check(
                 );
             }
             match format {
-                Format::Table => print(&format!("node {node} may be restarted\n")),
+                Format::Table => print_line(&format!("node {node} may be restarted")),
                 Format::Json => show(&reasons, format),
             }
             return Ok(());
