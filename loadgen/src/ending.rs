@@ -1,5 +1,7 @@
 //! How the program ends, and why.
 
+use model::text::printable;
+
 /// How a run ended, as the process's exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
@@ -60,22 +62,28 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
+    /// Escapes the message to one line, because it may quote a response from the cluster.
+    fn new(ending: Ending, why: &str) -> Self {
+        Self { ending, why: printable(why.trim_end()).into_owned() }
+    }
+
     pub(crate) fn unreachable(why: impl Into<String>) -> Self {
-        Self { ending: Ending::Unreachable, why: why.into() }
+        Self::new(Ending::Unreachable, &why.into())
     }
 
     /// Something on this side, which is no word on the cluster.
     pub(crate) fn own(why: impl Into<String>) -> Self {
-        Self { ending: Ending::OwnFailure, why: why.into() }
+        Self::new(Ending::OwnFailure, &why.into())
     }
 
     /// Of a command line that is not understood.
     pub(crate) fn of_clap(error: &clap::Error) -> Self {
         let text = error.render().to_string();
-        Self::usage(text.strip_prefix("error: ").unwrap_or(&text))
+        let why = text.strip_prefix("error: ").unwrap_or(&text).to_owned();
+        Self { ending: Ending::BadUsage, why }
     }
 
     pub(crate) fn usage(why: impl Into<String>) -> Self {
-        Self { ending: Ending::BadUsage, why: why.into() }
+        Self::new(Ending::BadUsage, &why.into())
     }
 }

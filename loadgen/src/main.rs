@@ -11,8 +11,10 @@ mod judge;
 mod load;
 mod many;
 mod options;
+mod redaction;
 mod report;
 mod run;
+mod terminal;
 mod work;
 
 use crate::calibrate::{selftest, sink};
@@ -21,21 +23,23 @@ use crate::many::{compare, durability, mix, plan, search, sweep};
 use crate::options::cli::{self, Cli, Command};
 use crate::run::session::on_runtime;
 use crate::run::{embedded, execute, kafka_perf, record};
+use crate::terminal::status;
 use crate::work::agent;
-use std::io::Write;
 use std::process::ExitCode;
 
 fn dispatch(cli: Cli) -> Result<Ending, Failure> {
     let config = cli.run_args().and_then(|run| run.command_config.as_ref());
     if let Some(config) = config.filter(|config| !config.unused.is_empty()) {
-        let (path, names) = (config.path.display(), config.unused.join(", "));
-        let _ = writeln!(
-            std::io::stderr(),
+        let mut names: Vec<_> =
+            config.unused.iter().map(|name| redaction::property_name(name)).collect();
+        names.dedup();
+        let (path, names) = (config.path.display(), names.join(", "));
+        status!(
             "loadgen: {path}: only security is read from it, not {names}: give those as options"
         );
     }
     if let Some(run) = cli.run_args().filter(|run| run.dry_run) {
-        let _ = std::io::stdout().write_all(run.outline().as_bytes());
+        terminal::print_lines(&run.outline());
         return Ok(Ending::Fine);
     }
     let choice = match cli.run_args() {
@@ -71,7 +75,8 @@ fn main() -> ExitCode {
     }
     let ended = cli::parse(std::env::args_os()).and_then(dispatch);
     let ending = ended.unwrap_or_else(|failure| {
-        let _ = writeln!(std::io::stderr(), "loadgen: {}", failure.why.trim_end());
+        let message = format!("loadgen: {}", redaction::message(failure.why.trim_end()));
+        message.lines().for_each(terminal::print_status);
         failure.ending
     });
     ExitCode::from(ending as u8)

@@ -1,6 +1,7 @@
 //! Reports: text, Markdown, HTML, JSON, all written from one result.
 
 pub(crate) mod charts;
+pub(crate) mod csv;
 pub(crate) mod html;
 pub(crate) mod markdown;
 pub(crate) mod omb;

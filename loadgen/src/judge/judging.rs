@@ -479,7 +479,7 @@ pub(crate) fn judge(mut found: Found<'_>) -> RunResult {
         (Some(Cut::Refused(_)), Ending::Unreachable) => "THE CLUSTER REFUSES THE LOAD".to_owned(),
         _ => ending.verdict().to_owned(),
     };
-    result
+    result.redacted()
 }
 
 /// Who could not keep up, if someone could not.

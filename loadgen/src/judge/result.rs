@@ -1,6 +1,8 @@
 //! What a run found, as kept in `result.json`: reports are written from it alone, now or later.
 
+use crate::redaction;
 use crate::work::histogram::{Latency, PERCENTILES};
+use model::text::{REDACTED, is_secret_name, redacted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -509,7 +511,26 @@ impl RunResult {
                 value["format"], value["format_version"]
             )));
         }
-        serde_json::from_value(value).map_err(|error| named(error.to_string()))
+        serde_json::from_value(value).map(Self::redacted).map_err(|error| named(error.to_string()))
+    }
+
+    /// Redacts every field that can quote an option. All reports derive from these fields.
+    pub(crate) fn redacted(mut self) -> Self {
+        self.options.values_mut().for_each(redaction::redact_strings);
+        let faults = self.faults.iter_mut().map(|fault| &mut fault.fault);
+        for argument in self.command.iter_mut().chain(faults).chain([&mut self.broker]) {
+            *argument = redacted(argument);
+        }
+        for message in self.notes.iter_mut().chain(&mut self.invalid) {
+            *message = redaction::message(message);
+        }
+        for (error, count) in std::mem::take(&mut self.errors) {
+            *self.errors.entry(redaction::message(&error)).or_default() += count;
+        }
+        for (_, value) in self.topic_settings.iter_mut().filter(|(name, _)| is_secret_name(name)) {
+            *value = REDACTED.to_owned();
+        }
+        self
     }
 
     pub(crate) fn option(&self, name: &str) -> String {

@@ -16,7 +16,9 @@ use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::session::Session;
 use crate::run::target::Target;
-use std::io::Write as _;
+use crate::terminal::print_line;
+use crate::terminal::status;
+use model::text::redacted;
 
 /// With fewer rounds no verdict is given: the rank test, asked of eight figures, could not reach 5 %.
 const ROUNDS_MIN: u32 = 6;
@@ -158,8 +160,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, F
     let sides = [variant(&args.run, &args.a)?, variant(&args.run, &args.b)?];
     let output = Output::make(args.run.output.as_deref(), "compare")?;
     if args.rounds < ROUNDS_MIN {
-        let _ = writeln!(
-            std::io::stderr(),
+        status!(
             "{} rounds show a tendency; to tell A and B apart takes at least {ROUNDS_MIN}",
             args.rounds
         );
@@ -188,7 +189,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<Ending, F
     let rounds = found[0].len();
     if rounds == 0 {
         let why = "no round had two valid runs: see why in their reports, in ";
-        let _ = writeln!(std::io::stdout(), "{why}{}", output.dir().display());
+        print_line(&format!("{why}{}", output.dir().display()));
         return Ok(if session.is_interrupted() { Ending::Interrupted } else { Ending::Invalid });
     }
     let compared = compare_all(&found[0], &found[1], args.tolerance / 100.0);
@@ -217,8 +218,7 @@ async fn one(
     let dir = output.part(&format!("{}-{:02}", ["a", "b"][at], round + 1))?;
     let target = Target::of(&sides[at])?;
     let result = execute(&sides[at], &target, session, &dir).await?;
-    let _ = writeln!(
-        std::io::stderr(),
+    status!(
         "round {:>2} {}: {:>10.0}/s  p99 ms: produce {}, e2e {}  {}",
         round + 1,
         ["A", "B"][at],
@@ -310,11 +310,12 @@ fn report(
         .collect();
     let differ = differences(&found[0][0], &found[1][0]);
     let notes = notes(found, &differ, left_out);
+    let (a, b) = (redacted(&args.a), redacted(&args.b));
     let json = serde_json::json!({
         "format": "weir-loadgen-compare", "format_version": 1,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
-        "a": args.a, "b": args.b, "rounds": found[0].len(),
+        "a": a, "b": b, "rounds": found[0].len(),
         "differences": differ, "rounds_left_out": left_out, "invalid_runs": invalid_runs, "compared": compared,
     });
     output.write("compare.json", &pretty(&json))?;
@@ -324,17 +325,21 @@ fn report(
         .collect();
     let body = format!(
         "<h1>loadgen compare</h1><p class=\"lead\">A: <code>{}</code></p><p class=\"lead\">B: <code>{}</code></p>{}<ul>{items}</ul>",
-        crate::report::charts::escape(&args.a),
-        crate::report::charts::escape(&args.b),
+        crate::report::charts::escape(&a),
+        crate::report::charts::escape(&b),
         html::table(&head, &rows)
     );
     output.write("report.html", &html::page("loadgen compare", &body))?;
     let text = format!(
-        "### loadgen compare\n\nA: `{}`, B: `{}`\n\n{}\n{}\n",
-        args.a,
-        args.b,
+        "### loadgen compare\n\nA: {}, B: {}\n\n{}\n{}\n",
+        markdown::code(&a),
+        markdown::code(&b),
         markdown::table(&head, &rows),
-        notes.iter().map(|note| format!("- {note}")).collect::<Vec<_>>().join("\n")
+        notes
+            .iter()
+            .map(|note| format!("- {}", markdown::escape(note)))
+            .collect::<Vec<_>>()
+            .join("\n")
     );
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());

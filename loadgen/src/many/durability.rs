@@ -4,13 +4,14 @@ use crate::ending::{Ending, Failure};
 use crate::judge::result::RunResult;
 use crate::options::args::Args;
 use crate::options::flags::with_flags;
+use crate::redaction;
 use crate::report::output::{Output, pretty};
 use crate::report::words::thousands;
 use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::session::Session;
 use crate::run::target::Target;
-use std::io::Write as _;
+use crate::terminal::status;
 
 /// What an answer of the broker promises to survive.
 const LEVELS: [&str; 3] = ["memory", "os", "disk"];
@@ -114,8 +115,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<Ending
                     suffered.push(one(&args.run, &flags, &output, &name, &session).await?);
                 }
                 let cell = cell(acks, level, keyed, &result, &suffered);
-                let _ = writeln!(
-                    std::io::stderr(),
+                status!(
                     "{:>2}/{total} acks={acks:<3} {level:<8} {:<7} {:>10}/s  produce p99 {} ms  lost by kill -9: {}, by a power \
                      cut: {}",
                     cells.len() + 1,
@@ -243,7 +243,7 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
         "format": "weir-loadgen-durability", "format_version": 2,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
-        "options": args.run, "cells": cells,
+        "options": redaction::options(&args.run), "cells": cells,
     });
     output.write("durability.json", &pretty(&json))?;
     let copies = match args.run.brokers {

@@ -11,8 +11,9 @@ use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::session::{Session, Together};
 use crate::run::target::Target;
+use crate::terminal::status;
+use model::text::redacted;
 use std::cell::RefCell;
-use std::io::Write as _;
 use std::rc::Rc;
 
 /// `loadgen mix`.
@@ -41,11 +42,7 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<Ending, Failu
     let together = Rc::new(Together::of(loads.len()));
     let found: RefCell<Vec<Option<Result<RunResult, Failure>>>> =
         RefCell::new(loads.iter().map(|_| None).collect());
-    let _ = writeln!(
-        std::io::stderr(),
-        "{} loads at once: each has a line when it is done",
-        loads.len()
-    );
+    status!("{} loads at once: each has a line when it is done", loads.len());
     let one = async |number: usize, load: &Args| {
         let dir = output.part(&format!("load-{}", number + 1))?;
         let session = session.together_with(&together);
@@ -65,7 +62,7 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<Ending, Failu
     runtime::all(all.collect()).await;
     let mut runs = Vec::new();
     for (text, result) in args.loads.iter().zip(found.into_inner()) {
-        runs.push(Named { name: text.clone(), result: result.expect("all have ended")? });
+        runs.push(Named { name: redacted(text), result: result.expect("all have ended")? });
     }
     report(&runs, &output)?;
     let endings = runs.iter().map(|run| Ending::of(run.result.exit_code));

@@ -9,6 +9,7 @@ use crate::judge::result::RunResult;
 use crate::load::{Rate, number, seconds};
 use crate::options::args::Args;
 use crate::options::flags::with_flags;
+use crate::redaction;
 use crate::report::charts::{Chart, Line, Scale, lines};
 use crate::report::output::{Output, pretty};
 use crate::report::words::thousands;
@@ -16,7 +17,8 @@ use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::session::Session;
 use crate::run::target::Target;
-use std::io::Write as _;
+use crate::terminal::status;
+use model::text::printable;
 
 /// Without an objective of the user's.
 const DEFAULT_OBJECTIVE: &str = "e2e.p99<=25ms";
@@ -250,8 +252,7 @@ impl Searching<'_> {
                 .and_then(|used| used.cpu_s_per_million_records),
         };
         let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
-        let _ = writeln!(
-            std::io::stderr(),
+        status!(
             "{phase:<8} {:>12}/s  {said:?}  p99 ms: produce {}, e2e {}  lag {}  {}",
             thousands(rate),
             ms(trial.produce_p99_ms),
@@ -430,15 +431,15 @@ fn report(
         "lowest_failed_rate": search.failed.map(|(rate, _)| rate),
         "bounded_by_generator": search.failed.is_some_and(|(_, said)| said == Said::Invalid),
         "noisy": mixed,
-        "options": args.run,
+        "options": redaction::options(&args.run),
         "trials": trials,
     });
     output.write("search.json", &pretty(&json))?;
     output.write("report.html", &html::page("loadgen search", &body))?;
-    let text =
-        format!("### loadgen search\n\n{headline}.{note}\n\n{}", markdown::table(&head, &rows));
-    output.write("report.md", &text)?;
-    crate::report::output::show(&format!("{headline}.{note}\n"), output.dir());
+    let summary = format!("{headline}.{note}");
+    let (lead, table) = (markdown::escape(&summary), markdown::table(&head, &rows));
+    output.write("report.md", &format!("### loadgen search\n\n{lead}\n\n{table}"))?;
+    crate::report::output::show(&format!("{}\n", printable(&summary)), output.dir());
     Ok(())
 }
 

@@ -5,15 +5,17 @@ use crate::judge::result::RunResult;
 use crate::many::statistics::median;
 use crate::options::args::Args;
 use crate::options::flags::with_flags;
+use crate::redaction;
 use crate::report::charts::{Chart, Line, lines};
 use crate::report::output::{Output, pretty};
 use crate::report::words::thousands;
-use crate::report::{html, markdown};
+use crate::report::{csv, html, markdown};
 use crate::run::execute::execute;
 use crate::run::session::Session;
 use crate::run::target::Target;
+use crate::terminal::status;
+use model::text::redacted;
 use runtime::random::Random;
-use std::io::Write as _;
 use std::str::FromStr;
 
 /// `loadgen sweep`.
@@ -51,6 +53,18 @@ impl FromStr for Vary {
         }
         Ok(Self { option: option.trim_start_matches("--").to_owned(), values })
     }
+}
+
+/// The values as reports and directory names show them. Redacted values are numbered to stay distinct.
+fn labels(vary: &[Vary]) -> Vec<Vary> {
+    let mut labels = vary.to_vec();
+    for (index, value) in labels.iter_mut().flat_map(|one| one.values.iter_mut().enumerate()) {
+        let label = redacted(value);
+        if label != *value {
+            *value = format!("{label} ({})", index + 1);
+        }
+    }
+    labels
 }
 
 /// Every combination, as (option, value) pairs.
@@ -159,14 +173,13 @@ pub(crate) async fn runs_of(
         order.swap(at, random.below(at as u64 + 1) as usize);
     }
     let each = (args.warmup.longest() + args.duration).as_secs_f64() + 2.0;
-    let _ = writeln!(
-        std::io::stderr(),
+    status!(
         "{} combinations x {repeat}, in random order: about {:.0} minutes",
         all.len(),
         (each * order.len() as f64 / 60.0).ceil()
     );
     let mut found: Vec<(Vec<(String, String)>, Vec<RunResult>)> =
-        all.into_iter().map(|values| (values, Vec::new())).collect();
+        combinations(&labels(vary)).into_iter().map(|values| (values, Vec::new())).collect();
     for (done, at) in order.iter().enumerate() {
         if session.is_interrupted() {
             break;
@@ -183,8 +196,7 @@ pub(crate) async fn runs_of(
         let result = execute(&ready[*at], &target, session, &dir).await?;
         let shown: Vec<String> = values.iter().map(|(o, v)| format!("{o}={v}")).collect();
         let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
-        let _ = writeln!(
-            std::io::stderr(),
+        status!(
             "{:>3}/{} {:<50} {:>10}/s  p99 ms: produce {}, e2e {}  {}",
             done + 1,
             order.len(),
@@ -217,6 +229,17 @@ pub(crate) async fn run(args: SweepArgs, session: Session) -> Result<Ending, Fai
         false if broken => Ending::RecordsLostOrRepeated,
         false => Ending::Fine,
     })
+}
+
+/// The columns after `text_columns` are numbers: they lose their thousands separators, and a missing
+/// number is an empty cell.
+fn csv_table(head: &[&str], rows: &[Vec<String>], text_columns: usize) -> String {
+    let number = |cell: &String| if cell == "-" { String::new() } else { cell.replace(',', "") };
+    let rows = rows.iter().map(|row| {
+        let (texts, numbers) = row.split_at(text_columns);
+        csv::row(texts.iter().cloned().chain(numbers.iter().map(number)))
+    });
+    std::iter::once(csv::row(head)).chain(rows).collect()
 }
 
 fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Result<(), Failure> {
@@ -259,23 +282,16 @@ fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Re
             row
         })
         .collect();
-    let csv: String =
-        std::iter::once(head.join(","))
-            .chain(rows.iter().map(|row| {
-                row.iter().map(|cell| cell.replace(',', "")).collect::<Vec<_>>().join(",")
-            }))
-            .map(|line| line + "\n")
-            .collect();
-    output.write("sweep.csv", &csv)?;
+    output.write("sweep.csv", &csv_table(&head, &rows, args.vary.len() + 1))?;
     let json = serde_json::json!({
         "format": "weir-loadgen-sweep", "format_version": 1,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
-        "options": args.run,
+        "options": redaction::options(&args.run),
         "points": points,
     });
     output.write("sweep.json", &pretty(&json))?;
-    let charts = draw(&args.vary, points);
+    let charts = draw(&labels(&args.vary), points);
     let body = format!(
         "<h1>loadgen sweep</h1><p class=\"lead\">{}</p><p class=\"lead\">{} combinations x {}, in random order; an embedded broker is new for each. Latencies in ms, medians of the runs.</p>{charts}{}",
         crate::report::charts::escape(load),
@@ -284,7 +300,11 @@ fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Re
         html::table(&head, &rows)
     );
     output.write("report.html", &html::page("loadgen sweep", &body))?;
-    let text = format!("### loadgen sweep\n\n{load}\n\n{}", markdown::table(&head, &rows));
+    let text = format!(
+        "### loadgen sweep\n\n{}\n\n{}",
+        markdown::escape(load),
+        markdown::table(&head, &rows)
+    );
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());
     Ok(())

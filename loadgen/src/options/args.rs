@@ -14,6 +14,7 @@ use crate::work::channel::Secret;
 use clap::{Args as ClapArgs, ValueEnum};
 use client::{CommandConfig, Settings};
 use model::Compression;
+use model::text::redacted;
 use runtime::io_backend::IoChoice;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -91,7 +92,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
     pub(crate) agents: Option<String>,
     /// File with what only the load machines know, as they were given it (agent --secret)
-    #[arg(long, env = "LOADGEN_AGENTS_SECRET", value_name = "FILE", help_heading = "Cluster")]
+    #[arg(
+        long,
+        env = "LOADGEN_AGENTS_SECRET",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Cluster"
+    )]
     #[serde(serialize_with = "secret_of")]
     pub(crate) agents_secret: Option<Secret>,
 
@@ -527,7 +534,9 @@ impl Args {
         };
         let cluster =
             self.bootstrap_server.as_deref().unwrap_or("a broker of its own, started for this run");
-        let faults: Vec<String> = self.fault.iter().map(ToString::to_string).collect();
+        let cluster = redacted(cluster);
+        let faults: Vec<String> =
+            self.fault.iter().map(|fault| redacted(&fault.to_string())).collect();
         let objectives: Vec<String> = self.assert.iter().map(ToString::to_string).collect();
         let or_none = |texts: Vec<String>| {
             if texts.is_empty() { "none".to_owned() } else { texts.join(", ") }

@@ -1,6 +1,8 @@
 //! Files of the OpenMessaging Benchmark, workloads and drivers of its Kafka, as flags of ours. What cannot mean the same is
 //! refused with the flag to use, and what differs a little is told.
 
+use crate::redaction::property_name;
+use model::text::redacted;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,16 @@ const VALUE_BYTES_MIN: f64 = 40.0;
 type Fields = BTreeMap<String, Value>;
 
 fn fields_of(text: &str) -> Result<Fields, String> {
-    serde_saphyr::from_str(text).map_err(|error| error.to_string())
+    // The parser's message quotes the source lines, which may contain secrets.
+    serde_saphyr::from_str(text).map_err(|error| {
+        let position =
+            error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+        format!("the file is not a valid YAML mapping{}", position.unwrap_or_default())
+    })
+}
+
+fn unknown_field(name: &str, remedy: &str) -> String {
+    format!("the field {} has no counterpart here: {remedy}", redacted(name))
 }
 
 fn text_of(value: &Value) -> String {
@@ -86,7 +97,7 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Read, 
             | "sampleRateMillis"
             | "payloadFile"
             | "randomBytesRatio" => {}
-            other => return Err(format!("the field {other} has no counterpart here: use flags")),
+            other => return Err(unknown_field(other, "use flags")),
         }
     }
     if !fields.contains_key("warmupDurationMinutes") {
@@ -172,9 +183,7 @@ pub(crate) fn driver(text: &str) -> Result<Read, String> {
                 let flags = property_flags(&value, false);
                 read.flags.extend(flags.map_err(|why| format!("{name}: {why}"))?);
             }
-            other => {
-                return Err(format!("the field {other} has no counterpart here: leave it out"));
-            }
+            other => return Err(unknown_field(other, "leave it out")),
         }
     }
     Ok(read)
@@ -207,10 +216,11 @@ fn property_flag(name: &str, value: &str) -> Result<Option<String>, String> {
     match name {
         "enable.idempotence" => Ok((value == "true").then(|| "--enable-idempotence".to_owned())),
         name if MEANINGLESS.contains(&name) => Ok(None),
-        name if SECURITY.iter().any(|start| name.starts_with(start)) => {
-            Err(format!("{name}: give it in a file of its own, by --command-config"))
-        }
-        name => Err(format!("{name} has no counterpart here: leave it out")),
+        name if SECURITY.iter().any(|start| name.starts_with(start)) => Err(format!(
+            "{}: give it in a file of its own, by --command-config",
+            property_name(name)
+        )),
+        name => Err(format!("{} has no counterpart here: leave it out", property_name(name))),
     }
 }
 

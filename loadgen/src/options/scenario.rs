@@ -4,8 +4,10 @@
 
 use crate::options::args::Args;
 use crate::options::omb;
+use crate::redaction;
+use crate::terminal::status;
+use model::text::{REDACTED, redacted, was_redacted};
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::path::Path;
 
 /// The options that name a file of options.
@@ -13,6 +15,7 @@ const FILES: [&str; 3] = ["--scenario", "--driver", "--workload"];
 
 /// Puts what scenario, driver and workload files say in front of the flags.
 pub(crate) fn expand(args: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    redaction::register(&args);
     let searches = args.get(1).is_some_and(|command| command == "search");
     let mut flags = Vec::new();
     for flag in FILES {
@@ -26,7 +29,7 @@ pub(crate) fn expand(args: Vec<OsString>) -> Result<Vec<OsString>, String> {
         };
         let read = read.map_err(named)?;
         for note in read.notes {
-            let _ = writeln!(std::io::stderr(), "loadgen: {flag} {path}: {note}");
+            status!("loadgen: {flag} {path}: {note}");
         }
         flags.extend(read.flags);
     }
@@ -40,6 +43,7 @@ pub(crate) fn expand(args: Vec<OsString>) -> Result<Vec<OsString>, String> {
     let mut line = args;
     let at = first.map_or(line.len(), |at| at + 1);
     line.splice(at..at, flags.into_iter().map(OsString::from));
+    redaction::register(&line);
     Ok(line)
 }
 
@@ -99,18 +103,26 @@ fn flags<'a>(options: impl Iterator<Item = (&'a String, &'a serde_json::Value)>)
 }
 
 fn of_toml(text: &str) -> Result<Vec<String>, String> {
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| error.to_string())?;
+    let table: toml::Table = text.parse().map_err(|error| redaction::toml_error(text, &error))?;
     let table = serde_json::to_value(table).map_err(|error| error.to_string())?;
     let table = table.as_object().ok_or("expected a table of options")?.clone();
     if let Some((name, _)) = table.iter().find(|(_, value)| value.is_object()) {
         return Err(format!("[{name}]: options stand at the top, without tables"));
     }
-    Ok(flags(table.iter()))
+    let flags = flags(table.iter());
+    // The mask must never become a password. A tag has no effect on the run.
+    match flags.iter().find(|flag| !flag.starts_with("--tag=") && was_redacted(flag)) {
+        Some(flag) => Err(format!(
+            "the secret in {} was redacted; replace {REDACTED} with its value",
+            redacted(flag)
+        )),
+        None => Ok(flags),
+    }
 }
 
 /// A scenario that repeats a run: every option, with the seed it had.
 pub(crate) fn text_of(args: &Args, seed: u64) -> String {
-    let value = serde_json::to_value(args).expect("options become values");
+    let value = redaction::options(args);
     let mut out = format!("# loadgen --scenario THIS repeats the run\nseed = {seed}\n");
     for (name, value) in value.as_object().into_iter().flatten() {
         if value.is_null() || name == "seed" || value.as_array().is_some_and(Vec::is_empty) {

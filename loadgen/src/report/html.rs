@@ -93,7 +93,7 @@ pub(crate) fn of_run(result: &RunResult) -> String {
         escape(&result.verdict),
         escape(&load_line(result)),
         result.measured_s,
-        result.run,
+        escape(&result.run),
         escape(result.commit.as_deref().unwrap_or("not known")),
     );
     for why in &result.invalid {

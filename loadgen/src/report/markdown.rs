@@ -3,13 +3,38 @@
 use super::text::{io_backends, load_line, trouble_lines};
 use super::words::{figure, thousands};
 use crate::judge::result::RunResult;
+use model::text::printable;
 use std::fmt::Write as _;
+
+/// Escapes text so that it cannot form HTML, a link, a code span, a table cell or a new line.
+///
+/// Some reports are also printed to the terminal, so the harmless `<` in `p99<=5ms` stays as it is.
+pub(crate) fn escape(text: &str) -> String {
+    let text = printable(text);
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        match character {
+            '<' if !text[at + 1..].starts_with(['=', ' ']) => escaped += "&lt;",
+            '&' => escaped += "&amp;",
+            '\\' | '|' | '`' | '[' | ']' => escaped.extend(['\\', character]),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// Formats text as a code span, unless it needs escapes, which a code span does not support.
+pub(crate) fn code(text: &str) -> String {
+    let escaped = escape(text);
+    if escaped == text { format!("`{text}`") } else { escaped }
+}
 
 /// A table.
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+    let head: Vec<_> = head.iter().map(|cell| escape(cell)).collect();
     let mut out = format!("| {} |\n|{}\n", head.join(" | "), "---|".repeat(head.len()));
     for row in rows {
-        let cells: Vec<_> = row.iter().map(|cell| cell.replace('|', "\\|")).collect();
+        let cells: Vec<_> = row.iter().map(|cell| escape(cell)).collect();
         let _ = writeln!(out, "| {} |", cells.join(" | "));
     }
     out
@@ -86,24 +111,42 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
 }
 
 pub(crate) fn of_run(result: &RunResult) -> String {
-    let mut out = format!("### loadgen: {}\n\n{}\n\n", result.verdict, load_line(result));
+    let mut out =
+        format!("### loadgen: {}\n\n{}\n\n", escape(&result.verdict), escape(&load_line(result)));
     out += &table(&["", ""], &rows(result));
     for told in trouble_lines(result) {
-        let _ = writeln!(out, "\n- {told}");
+        let _ = writeln!(out, "\n- {}", escape(&told));
     }
     for objective in &result.objectives {
         let found = objective.found.map_or("-".to_owned(), |value| format!("{value:.3}"));
-        let _ = writeln!(out, "\n- `{}`: **{}** ({found})", objective.objective, objective.outcome);
+        let _ = writeln!(
+            out,
+            "\n- {}: **{}** ({found})",
+            code(&objective.objective),
+            escape(&objective.outcome)
+        );
     }
     for why in &result.invalid {
-        let _ = writeln!(out, "\n> INVALID: {why}");
+        let _ = writeln!(out, "\n> INVALID: {}", escape(why));
     }
     let _ = writeln!(
         out,
         "\n<sub>commit {}, seed {}, latencies from the planned send time. {}</sub>",
-        result.commit.as_deref().unwrap_or("not known"),
+        escape(result.commit.as_deref().unwrap_or("not known")),
         result.seed,
-        result.notes.join(". ")
+        escape(&result.notes.join(". "))
     );
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_cannot_form_markup() {
+        assert_eq!(escape("<b>\\|[a](b)\n"), r"&lt;b>\\\|\[a\](b)\\n");
+        assert_eq!(code("p99<=5ms"), "`p99<=5ms`");
+        assert_eq!(code("`<i>"), r"\`&lt;i>");
+    }
 }

@@ -1,6 +1,7 @@
 //! The files of a report, and their directory.
 
 use crate::ending::Failure;
+use crate::terminal::print_lines;
 use runtime::clock;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -122,11 +123,7 @@ pub(crate) fn pretty<T: serde::Serialize>(value: &T) -> String {
 
 /// Prints a report and where its files are.
 pub(crate) fn show(text: &str, dir: &Path) {
-    let mut out = std::io::stdout();
-    // A closed standard output loses the show, not the files.
-    let _ = out
-        .write_all(text.as_bytes())
-        .and_then(|()| writeln!(out, "\nreport: {}/report.html", dir.display()));
+    print_lines(&format!("{text}\nreport: {}/report.html", dir.display()));
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::words::{counted, figure, thousands};
 use crate::judge::result::{LatencyFound, ProcessUsed, RunResult};
 use crate::work::histogram::PERCENTILES;
+use model::text::printable;
 use std::fmt::Write as _;
 
 /// From this share of the plan on a cluster kept up with it.
@@ -130,7 +131,7 @@ pub(crate) fn told_apart(result: &RunResult) -> Vec<String> {
 pub(crate) fn text(result: &RunResult) -> String {
     let mut out = String::new();
     let line = &mut |text: String| {
-        let _ = writeln!(out, "{text}");
+        let _ = writeln!(out, "{}", printable(&text));
     };
     for part in
         [heading, throughput, latencies, lags, batches, verified, failures, resources, judged]
@@ -163,7 +164,8 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
         }
         fixed => format!("{fixed} of warm-up"),
     };
-    line(format!("measured {:.1} s after {warmup}\n", result.measured_s));
+    line(format!("measured {:.1} s after {warmup}", result.measured_s));
+    line(String::new());
 }
 
 /// How many records got how far.
@@ -218,14 +220,16 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
     latency(line, "generator delay", &found.generator_lateness);
     line("  produce and end-to-end count from the planned send time; client queue from a batch's first".to_owned());
     line("  record to its request; service time from there to the answer; \"-\": fewer than 10 beyond;".to_owned());
-    line("  values of a histogram are true to 0.1 %\n".to_owned());
+    line("  values of a histogram are true to 0.1 %".to_owned());
+    line(String::new());
     if !result.broker_stages.is_empty() {
         line(format!("in the broker (ms){}        max           n", names.join("")));
         for stage in &result.broker_stages {
             latency(line, &stage.stage, &stage.latency);
         }
         line("  its own histograms, true to a fifth; produce is a whole request, send also waits for".to_owned());
-        line("  the client to take it\n".to_owned());
+        line("  the client to take it".to_owned());
+        line(String::new());
     }
 }
 

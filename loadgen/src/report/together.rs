@@ -9,9 +9,9 @@ use crate::ending::{Ending, Failure};
 use crate::judge::result::{RunResult, Sample};
 use crate::many::statistics::mann_whitney;
 use crate::report::output::{Output, write};
+use crate::terminal::print_line;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 /// Runs of one load from which a trend is drawn, and those on each side of a change.
@@ -73,7 +73,7 @@ pub(crate) fn overlay(dirs: &[PathBuf], output: Option<&Path>) -> Result<Ending,
         laid_over(&runs)
     );
     output.write("report.html", &html::page("loadgen: runs laid over each other", &body))?;
-    let _ = writeln!(std::io::stdout(), "report: {}/report.html", output.dir().display());
+    print_line(&format!("report: {}/report.html", output.dir().display()));
     Ok(Ending::Fine)
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn site(args: &SiteArgs) -> Result<Ending, Failure> {
         trends(&runs)
     );
     write(&args.dir, "index.html", &html::page("loadgen: all runs", &body))?;
-    let _ = writeln!(std::io::stdout(), "{} runs: {}/index.html", runs.len(), args.dir.display());
+    print_line(&format!("{} runs: {}/index.html", runs.len(), args.dir.display()));
     Ok(Ending::Fine)
 }
 

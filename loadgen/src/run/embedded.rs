@@ -4,6 +4,8 @@ use crate::ending::Failure;
 use crate::options::args::Args;
 use crate::run::faults::Fault;
 use crate::run::links::{Door, Links};
+use crate::terminal::status;
+use model::text::Secrets;
 use runtime::fs::{self, TemporaryDir};
 use runtime::left_memory::LeftMemory;
 use runtime::socket::Listener;
@@ -403,12 +405,12 @@ fn until_ready(
         metrics = told.and_then(|told| told.strip_suffix("/metrics")).map(str::to_owned);
     }
     if let Some(stderr) = child.stderr.take() {
+        let secrets = Secrets::of(settings);
         // Its warnings are ours to show; its ordinary lines are not.
         let _ = runtime::thread::spawn("broker-log", None, move || {
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
                 if !line.contains(" INFO ") {
-                    use std::io::Write;
-                    let _ = writeln!(std::io::stderr(), "broker: {line}");
+                    status!("broker: {}", secrets.redact(&line));
                 }
             }
         });

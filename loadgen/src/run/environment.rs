@@ -2,6 +2,7 @@
 
 use crate::judge::result::Environment;
 use crate::options::io;
+use model::text::redacted;
 use runtime::io_backend::{self, IoChoice};
 use std::path::Path;
 use std::process::Command;
@@ -75,21 +76,10 @@ fn disk_of(path: &Path) -> (String, String) {
     (format!("{kind} ({options})"), model.map_or(device.to_owned(), |m| format!("{device} {m}")))
 }
 
-/// The command line, the program by its name alone: where it lies tells nobody anything. Passwords in URLs are left out.
+/// The command line, the program by its name alone: where it lies tells nobody anything. Secrets are redacted.
 pub(crate) fn command() -> Vec<String> {
     let own = std::iter::once(env!("CARGO_PKG_NAME").to_owned());
-    own.chain(std::env::args().skip(1).map(|arg| without_password(&arg))).collect()
-}
-
-/// `scheme://USER:PASSWORD@HOST` with stars for the password.
-fn without_password(arg: &str) -> String {
-    let hidden = || {
-        let (scheme, rest) = arg.split_once("://")?;
-        let (user, host) = rest.rsplit_once('@')?;
-        let (name, _) = user.split_once(':')?;
-        Some(format!("{scheme}://{name}:***@{host}"))
-    };
-    hidden().unwrap_or_else(|| arg.to_owned())
+    own.chain(std::env::args().skip(1).map(|arg| redacted(&arg))).collect()
 }
 
 /// The commit that this program was built from, with "+" if it runs in a changed checkout of it.
@@ -117,23 +107,4 @@ fn is_in_changed_checkout() -> Option<bool> {
         ":(top,exclude)results",
     ])?;
     Some(!changed.is_empty())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_password_in_a_url_is_not_written_down() {
-        for (arg, kept) in [
-            (
-                "--schema-registry=https://me:s3:cr@t@h:81/x",
-                "--schema-registry=https://me:***@h:81/x",
-            ),
-            ("http://h:8081", "http://h:8081"),
-            ("--rate", "--rate"),
-        ] {
-            assert_eq!(without_password(arg), kept);
-        }
-    }
 }

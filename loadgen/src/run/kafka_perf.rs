@@ -10,11 +10,12 @@ use crate::run::execute::{Ready, execute};
 use crate::run::session::Session;
 use crate::run::target::Target;
 use crate::run::topics::clean_up;
+use crate::terminal::print_lines;
+use crate::terminal::status;
 use crate::work::crew::Crew;
 use crate::work::progress::{Progress, STOP_WITHIN};
 use client::{Connection, start_offsets};
 use runtime::{clock, timer};
-use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -94,25 +95,22 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<Ending,
     let parse = |flags: Result<Vec<String>, String>| -> Result<Args, Failure> {
         parse_run(flags.map_err(Failure::usage)?.into_iter().map(Into::into))
     };
-    let print = |text: String| {
-        let _ = writeln!(std::io::stdout(), "{text}");
-    };
     match args.tool {
         Tool::Producer(tool) => {
             let (result, ending) = measured(parse(tool.flags())?, &session).await?;
-            print(producer_line(&result));
+            print_lines(&producer_line(&result));
             Ok(ending)
         }
         Tool::E2e(tool) => {
             let (result, ending) = measured(parse(tool.flags())?, &session).await?;
-            print(end_to_end_lines(&result.latency.end_to_end));
+            print_lines(&end_to_end_lines(&result.latency.end_to_end));
             Ok(ending)
         }
         Tool::Consumer(tool) => {
             let args = parse(tool.flags())?;
             let began_ms = clock::unix_ms();
             let found = read_only(&args, &tool, &session).await?;
-            print(consumer_lines(&tool, began_ms, &found));
+            print_lines(&consumer_lines(&tool, began_ms, &found));
             Ok(if found.records == 0 { Ending::Invalid } else { Ending::Fine })
         }
     }
@@ -124,9 +122,9 @@ async fn measured(args: Args, session: &Session) -> Result<(RunResult, Ending), 
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let result = execute(&args, &target, session, output.dir()).await;
     let result = result.inspect_err(|_| output.abandon())?;
-    let _ = writeln!(std::io::stderr(), "the whole report: {}/report.html", output.dir().display());
+    status!("the whole report: {}/report.html", output.dir().display());
     for why in &result.invalid {
-        let _ = writeln!(std::io::stderr(), "INVALID: {why}");
+        status!("INVALID: {why}");
     }
     let ending = Ending::of(result.exit_code);
     Ok((result, ending))

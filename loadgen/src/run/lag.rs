@@ -5,6 +5,7 @@
 use crate::judge::result::{GroupLag, PartitionFound, PlaceLag};
 use crate::many::statistics::theil_sen;
 use crate::options::args::Args;
+use crate::report::csv;
 use crate::report::output::Growing;
 use crate::work::consumer::group_id;
 use crate::work::layout::Layout;
@@ -266,6 +267,7 @@ impl LagSampler {
                 if self.csv.is_some() {
                     sample.places.push(behind);
                     let (topic, partition) = self.layout.place(slot);
+                    let topic = csv::cell(topic);
                     let at_s = (at.0 as f64 - start.0 as f64) / 1e9;
                     let kept =
                         kept.filter(|kept| *kept >= 0).map_or(String::new(), |k| k.to_string());

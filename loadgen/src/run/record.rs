@@ -5,13 +5,13 @@ use crate::load::recording::{Recorded, text_of};
 use crate::report::words::{counted, thousands};
 use crate::run::session::Session;
 use crate::run::topics::bootstrap;
+use crate::terminal::print_lines;
 use crate::work::envelope::ENVELOPE_BYTES;
 use crate::work::reader;
 use client::{CommandConfig, Connection, Settings, describe, end_offsets, start_offsets};
 use model::RecordBatch;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<Ending, Fa
     let path = args.output.unwrap_or_else(|| format!("{}.csv", args.topic).into());
     std::fs::write(&path, text_of(&records))
         .map_err(|error| Failure::own(format!("{}: {error}", path.display())))?;
-    let _ = std::io::stdout().write_all(told(&records, &path.display().to_string()).as_bytes());
+    print_lines(&told(&records, &path.display().to_string()));
     Ok(Ending::Fine)
 }
 

@@ -4,6 +4,7 @@ use crate::ending::Failure;
 use crate::load::payload::PayloadKind;
 use crate::options::args::Args;
 use client::Settings;
+use model::text::redacted;
 
 /// Registers the schema of the payload for these topics, as a producer's serializer does; its id.
 pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u32>, Failure> {
@@ -15,14 +16,15 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
     let mut id = None;
     for topic in topics {
         let subject = format!("{}/subjects/{topic}-value/versions", url.trim_end_matches('/'));
-        let named =
-            |why: String| Failure::unreachable(format!("--schema-registry {subject}: {why}"));
+        let named = |why: String| {
+            Failure::unreachable(format!("--schema-registry {}: {why}", redacted(&subject)))
+        };
         let answer =
             settings.security.post_json(&subject, user.as_deref(), &format.registration()).await;
         let answer = answer.map_err(named)?;
         let read: Option<serde_json::Value> = serde_json::from_str(&answer).ok();
         let found = read.and_then(|answer| u32::try_from(answer["id"].as_u64()?).ok());
-        id = Some(found.ok_or_else(|| named(format!("it answered without an id: {answer}")))?);
+        id = Some(found.ok_or_else(|| named("the response has no schema id".to_owned()))?);
     }
     Ok(id)
 }

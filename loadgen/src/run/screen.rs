@@ -4,6 +4,7 @@ use crate::judge::result::Sample;
 use crate::options::args::Args;
 use crate::report::words::{counted, thousands};
 use crate::work::histogram::Latency;
+use model::text::{printable, redacted};
 use ratatui::backend::CrosstermBackend;
 use ratatui::crossterm::cursor::{Hide, Show};
 use ratatui::crossterm::execute;
@@ -43,6 +44,7 @@ impl Screen {
         let terminal = Terminal::new(CrosstermBackend::new(stderr())).ok()?;
         execute!(stderr(), EnterAlternateScreen, Hide).ok()?;
         let cluster = args.bootstrap_server.as_deref().unwrap_or("an embedded broker");
+        let cluster = redacted(cluster);
         let some = |count: usize, what: &str| counted(count as f64, what);
         let about = format!(
             "loadgen on {cluster}: {}, {} of {}, {} of {}",
@@ -89,7 +91,7 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
     };
     let bold = Style::new().add_modifier(Modifier::BOLD);
     let phase = Line::styled(format!("{}, {left}", seen.phase), bold);
-    frame.render_widget(Paragraph::new(vec![Line::raw(about), phase]), head);
+    frame.render_widget(Paragraph::new(vec![Line::raw(printable(about)), phase]), head);
 
     let [numbers, course] =
         Layout::horizontal([Constraint::Length(34), Constraint::Min(10)]).areas(rates);
@@ -142,10 +144,8 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
 
     let mut worst: Vec<(&String, &u64)> = seen.errors.iter().collect();
     worst.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    let lines: Vec<Line<'_>> = worst
-        .iter()
-        .map(|(why, count)| Line::raw(format!("{:>10}  {why}", thousands(**count as f64))))
-        .collect();
+    let line = |why, count: u64| format!("{:>10}  {}", thousands(count as f64), printable(why));
+    let lines: Vec<_> = worst.iter().map(|(why, count)| Line::raw(line(why, **count))).collect();
     let lines = if lines.is_empty() { vec![Line::raw("none")] } else { lines };
     frame.render_widget(Paragraph::new(lines).block(Block::bordered().title("errors")), errors);
 }

@@ -2,12 +2,12 @@
 
 use crate::ending::{Ending, Failure};
 use crate::options::io;
+use crate::terminal::status;
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use runtime::process::{self, StopSignals};
 use runtime::{Io, Runtime, clock, io_backend, spawn, timer};
 use std::cell::Cell;
-use std::io::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ pub(crate) fn on_runtime<F: Future<Output = Result<Ending, Failure>>>(
         let remedy = denial.remedy();
         let line =
             format!("using the epoll I/O back end, because {denial}; to use io_uring, {remedy}");
-        let _ = writeln!(std::io::stderr(), "loadgen: {line}");
+        status!("loadgen: {line}");
     }
     let session = Session { interrupted: Rc::default(), wake: Rc::default(), together: None };
     let listening = session.clone();

@@ -7,6 +7,7 @@ use crate::options::io;
 use crate::run::embedded::EmbeddedCluster;
 use crate::run::faults::{Action, Fault, Whom};
 use client::{Cluster, Settings, leaders_of};
+use model::text::redacted;
 use runtime::io_backend::IoChoice;
 use runtime::process::{self, Usage};
 use runtime::{clock, timer};
@@ -209,10 +210,9 @@ impl Target {
             }
             Action::PowerCut => self.cut_power(fault.long, running).await,
             Action::Exec(command) => {
-                let mut child = Command::new("sh")
-                    .args(["-c", command])
-                    .spawn()
-                    .map_err(|error| format!("sh -c {command:?}: {error}"))?;
+                let child = Command::new("sh").args(["-c", command]).spawn();
+                let command = redacted(command);
+                let mut child = child.map_err(|error| format!("sh -c {command:?}: {error}"))?;
                 loop {
                     match child.try_wait() {
                         Ok(Some(status)) if status.success() => return Ok(()),

@@ -11,7 +11,9 @@ use crate::load::payload::Payloads;
 use crate::options::args::Args;
 use crate::options::flags::with_flags;
 use crate::options::scenario;
+use crate::redaction;
 use crate::run::session::Session;
+use crate::terminal::print_line;
 use crate::work::channel::{Channel, Secret};
 use crate::work::consumer::ConsumerOutcome;
 use crate::work::crew::{Crew, Job};
@@ -25,7 +27,6 @@ use runtime::socket::{Listener, Socket};
 use runtime::{spawn, timer};
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::Write as _;
 use std::net::ToSocketAddrs;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -194,10 +195,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<Ending, F
     let secret = args.secret.clone().unwrap_or_default();
     let listener = Listener::bind(address, false).map_err(|error| usage(error.to_string()))?;
     let local = listener.local_address().map_err(|error| usage(error.to_string()))?;
-    let say = |text: String| {
-        let _ = writeln!(std::io::stdout(), "{text}");
-        let _ = std::io::stdout().flush();
-    };
+    let say = |text: String| print_line(&text);
     say(format!("listening on {local}"));
     let waiting: Rc<RefCell<VecDeque<Socket>>> = Rc::default();
     spawn({
@@ -227,7 +225,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<Ending, F
         };
         match done {
             Ok(()) => say(format!("{peer} is done")),
-            Err(why) => say(format!("{peer}: {why}")),
+            Err(why) => say(format!("{peer}: {}", redaction::message(&why))),
         }
     }
 }

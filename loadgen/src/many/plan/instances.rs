@@ -1,5 +1,6 @@
 //! Machines that can be had, with their prices: a catalogue as `benches/instances.toml`.
 
+use crate::redaction;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -40,7 +41,8 @@ impl FromStr for Catalogue {
     fn from_str(path: &str) -> Result<Self, String> {
         let text = std::fs::read_to_string(Path::new(path));
         let text = text.map_err(|error| format!("{path}: {error}"))?;
-        let read: Self = toml::from_str(&text).map_err(|error| format!("{path}: {error}"))?;
+        let read: Self = toml::from_str(&text)
+            .map_err(|error| format!("{path}: {}", redaction::toml_error(&text, &error)))?;
         match read.instance.iter().find(|one| one.cores.min(one.memory_gb).min(one.disk_gb) <= 0.0)
         {
             Some(bad) => {

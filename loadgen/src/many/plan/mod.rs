@@ -24,11 +24,11 @@ use crate::report::{html, text};
 use crate::run::execute::execute;
 use crate::run::session::Session;
 use crate::run::target::Target;
+use crate::terminal::status;
 pub(crate) use model::PlanArgs;
 use model::{CHECK_SHARE, Checked, Measured, Model, Observed, Shape, predict};
 use report::{Plan, report};
 use runtime::clock;
-use std::io::Write as _;
 
 /// The runs that the demands are fitted to: each changes one thing against the others. `{rate}` is a
 /// share of the knee.
@@ -80,8 +80,7 @@ impl Planning<'_> {
         let result = execute(&run, &target, self.session, &dir).await?;
         let broker =
             result.resources.broker.as_ref().map_or(0.0, |used| used.cpu_s / result.measured_s);
-        let _ = writeln!(
-            std::io::stderr(),
+        status!(
             "{name:<30} {:>10}/s  {:>5.2} broker cores  e2e p99 {} ms  {}",
             thousands(result.throughput.acknowledged_per_s),
             broker,

@@ -6,6 +6,7 @@ use super::model::{
 };
 use crate::ending::{Ending, Failure};
 use crate::many::statistics::quantile;
+use crate::redaction;
 use crate::report::charts::{Chart, Line, Scale, lines};
 use crate::report::output::{Output, pretty};
 use crate::report::words::{counted, thousands};
@@ -103,7 +104,9 @@ pub(super) fn report(plan: &Plan<'_>) -> Result<Ending, Failure> {
     plan.output.write("report.html", &html::page("loadgen plan", &body))?;
     let shown: Vec<String> =
         tables.iter().filter(|table| !table.rows.is_empty()).map(Table::markdown).collect();
-    let notes: Vec<String> = notes.iter().map(|note| format!("- {note}")).collect();
+    let notes: Vec<String> =
+        notes.iter().map(|note| format!("- {}", markdown::escape(note))).collect();
+    let (first, summary) = (markdown::escape(&first), markdown::escape(&summary));
     let text = format!(
         "{first}\n\n### Capacity plan\n\n{summary}\n\n{}\n{}\n",
         shown.join("\n"),
@@ -499,7 +502,7 @@ pub(super) fn json(plan: &Plan<'_>, sized: &Sized) -> serde_json::Value {
         "asked": args.asked(),
         "brokers": sized.brokers, "p10": p10, "p50": p50, "p90": p90, "binding": sized.binding,
         "partitions": sized.partitions, "needs": sized.needed, "knee_records_per_s": plan.measured.knee,
-        "demands_s": plan.model.demands, "check": plan.measured.checked, "options": args.run,
+        "demands_s": plan.model.demands, "check": plan.measured.checked, "options": redaction::options(&args.run),
         "measured": plan.measured,
         // These repeat fields of `measured` where release 7b6f476 wrote them.
         "runs": plan.measured.runs, "shape": plan.measured.shape, "usl": plan.measured.usl,
