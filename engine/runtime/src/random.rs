@@ -19,3 +19,12 @@ pub fn seed() -> u64 {
         u64::from_ne_bytes(bytes)
     })
 }
+
+/// The generator and the number of runs of a fuzz test, from `WEIR_SEED` and `WEIR_FUZZ_RUNS`.
+#[must_use]
+pub fn for_fuzzing() -> (Random, u64) {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let seed = number("WEIR_SEED").unwrap_or(1);
+    println!("WEIR_SEED={seed}");
+    (Random::new(seed), number("WEIR_FUZZ_RUNS").unwrap_or(5000))
+}

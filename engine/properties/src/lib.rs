@@ -1,0 +1,15 @@
+//! The syntax that Kafka's broker and client configurations share.
+//!
+//! In: the bytes of a file, and the environment. Out: names and values.
+//! Never: the meaning of a setting, or a value in an error message.
+#![forbid(unsafe_code)]
+
+mod kafka_opts;
+mod parser;
+mod providers;
+mod secrets;
+
+pub use kafka_opts::{JAAS_FILE, system_property};
+pub use parser::{Entry, decode, parse, trim};
+pub use providers::{Unresolved, resolve_placeholders};
+pub use secrets::{check_has_no_secret, hide, is_setting_name};
