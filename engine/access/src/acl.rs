@@ -1,5 +1,7 @@
 //! A rule that says who may do what, in Kafka's terms and numbers, and what finds it.
 
+use crate::host::HostRange;
+
 /// The numbers of an enumeration of the protocol.
 macro_rules! numbered {
     ($(#[$doc:meta])* $name:ident { $($(#[$of:meta])* $value:ident = $number:literal,)* }) => {
@@ -87,7 +89,7 @@ pub struct Acl {
     pub name: String,
     /// `User:NAME`, or `User:*`.
     pub principal: String,
-    /// An address, or `*`.
+    /// An IP address, a CIDR range, or `*`.
     pub host: String,
     /// What is done.
     pub operation: Operation,
@@ -96,11 +98,29 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// A rule by the numbers of the protocol.
+    /// Validates a new ACL, which is given in the numbers of the protocol.
     ///
     /// # Errors
-    /// What no rule may have.
+    /// A field is invalid, or the ACL could never match a client.
     pub fn new(
+        resource: (i8, i8, &str),
+        principal: &str,
+        host: &str,
+        operation: i8,
+        permission: i8,
+    ) -> Result<Self, String> {
+        let acl = Self::stored(resource, principal, host, operation, permission)?;
+        if principal.strip_prefix("User:").is_none_or(str::is_empty) {
+            return Err(format!("the principal {principal:?} matches no client; write User:NAME"));
+        }
+        check_host(host).map(|()| acl)
+    }
+
+    /// Reads an existing ACL. Kafka and earlier releases stored any principal and any host.
+    ///
+    /// # Errors
+    /// The resource, the operation or the permission is invalid.
+    pub fn stored(
         (kind, pattern, name): (i8, i8, &str),
         principal: &str,
         host: &str,
@@ -119,9 +139,6 @@ impl Acl {
         }
         if of == Kind::Cluster && name != CLUSTER {
             return Err(format!("the one cluster there is has the name {CLUSTER}"));
-        }
-        if !principal.contains(':') {
-            return Err(format!("{principal:?} is no principal, as User:alice is"));
         }
         Ok(Self {
             kind: of,
@@ -146,6 +163,17 @@ impl Acl {
     pub fn permission(&self) -> i8 {
         if self.allows { ALLOW } else { DENY }
     }
+}
+
+/// Checks the host of a new ACL.
+///
+/// # Errors
+/// The host could never match a client.
+pub fn check_host(host: &str) -> Result<(), String> {
+    if host == ANY || HostRange::parse(host).is_some() {
+        return Ok(());
+    }
+    Err(format!("the host {host:?} matches no client; write an IP address, a CIDR range or *"))
 }
 
 /// Which rules are meant: those that have what is said.
@@ -226,12 +254,16 @@ mod tests {
             ((2, MATCH, "t"), "User:a", 3, ALLOW),
             ((2, LITERAL, ""), "User:a", 3, ALLOW),
             ((2, LITERAL, "t"), "a", 3, ALLOW),
+            ((2, LITERAL, "t"), "user:a", 3, DENY),
+            ((2, LITERAL, "t"), "User:", 3, DENY),
             ((2, LITERAL, "t"), "User:a", ANY_NUMBER, ALLOW),
             ((2, LITERAL, "t"), "User:a", 3, ANY_NUMBER),
             ((4, LITERAL, "other"), "User:a", 3, ALLOW),
         ] {
             assert!(Acl::new(resource, principal, "*", operation, permission).is_err());
         }
+        assert!(Acl::new((2, LITERAL, "t"), "User:a", "localhost", 3, DENY).is_err());
+        assert!(Acl::stored((2, LITERAL, "t"), "a", "localhost", 3, DENY).is_ok());
     }
 
     #[test]

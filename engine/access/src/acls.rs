@@ -3,8 +3,8 @@
 
 use crate::Who;
 use crate::acl::{ANY, Acl, Filter, Kind, Operation};
+use crate::host::HostRange;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 /// The principal of rules for all.
 const EVERYBODY: &str = "User:*";
@@ -157,11 +157,8 @@ fn take_one<K: Ord>(counted: &mut BTreeMap<K, usize>, key: &K) {
 /// Whether a rule is about somebody.
 fn is_of(acl: &Acl, who: &Who) -> bool {
     let is_named = acl.principal == EVERYBODY || acl.principal == who.principal;
-    // Addresses of IPv6 may be written in several ways.
-    let is_same = |host: &str| {
-        host.contains(':') && host.parse::<IpAddr>().is_ok_and(|ip| ip.to_string() == who.host)
-    };
-    is_named && (acl.host == ANY || acl.host == who.host || is_same(&acl.host))
+    let is_in_range = || HostRange::parse(&acl.host).is_some_and(|range| range.contains(&who.host));
+    is_named && (acl.host == ANY || acl.host == who.host || is_in_range())
 }
 
 /// Whether a rule is about an operation. Who may do something with a thing may also see it; who may not, may perhaps.
@@ -232,6 +229,16 @@ mod tests {
         assert_eq!(is(&who("User:a", "::1"), Read, "six"), Some(true));
         assert_eq!(is(&a, Read, "ör"), Some(false), "no part of a letter is looked for");
         assert_eq!(acls.decide(&a, Alter, Kind::Cluster, CLUSTER), None);
+    }
+
+    #[test]
+    fn a_deny_for_a_range_holds_within_that_range() {
+        let acls = of(&[
+            ("t", "User:a", "10.0.0.0/8", Operation::Read, ALLOW),
+            ("t", "User:a", "10.1.0.0/16", Operation::All, DENY),
+        ]);
+        let may = |host| acls.decide(&who("User:a", host), Operation::Read, Kind::Topic, "t");
+        assert_eq!(["10.2.0.1", "10.1.0.1", "11.0.0.1"].map(may), [true, false, false].map(Some));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod acls;
 pub mod guard;
+mod host;
 pub mod jaas;
 pub mod proof;
 pub mod scram;

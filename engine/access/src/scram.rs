@@ -189,6 +189,11 @@ impl Challenge {
     pub fn prove(self, last: &[u8]) -> Result<Vec<u8>, String> {
         let wrong = || "wrong user or password".to_owned();
         let text = std::str::from_utf8(last).map_err(|_| wrong())?;
+        let nonces = attribute(text, 'r').zip(attribute(&self.expected, 'r'));
+        if nonces.is_some_and(|(sent, expected)| sent != expected && sent.ends_with(expected)) {
+            let why = "the client repeats its SCRAM nonce; upgrade librdkafka to 2.6.1 or later";
+            return Err(why.to_owned());
+        }
         let proof = text.strip_prefix(&self.expected).and_then(|rest| rest.strip_prefix(",p="));
         let proof = proof.and_then(|proof| BASE64_STANDARD.decode(proof).ok()).ok_or_else(wrong)?;
         let credential = self.credential.ok_or_else(wrong)?;

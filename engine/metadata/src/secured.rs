@@ -7,7 +7,10 @@ use access::acls::Acls;
 use access::scram::{Credential, Hash};
 use model::TopicId;
 use std::collections::BTreeMap;
-use wire::metadata_records::{AccessControlEntryRecord, MetadataRecord, UserScramCredentialRecord};
+use wire::metadata_records::{
+    AccessControlEntryRecord, MetadataRecord, RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
+};
 
 /// See the file's first line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +28,46 @@ impl Secured {
     #[must_use]
     pub fn credential(&self, hash: Hash, user: &str) -> Option<&Credential> {
         self.users.get(user)?.get(&hash)
+    }
+
+    /// Whether the user has a SCRAM credential.
+    #[must_use]
+    pub fn has_user(&self, user: &str) -> bool {
+        self.users.contains_key(user)
+    }
+
+    /// Adds or replaces a SCRAM credential.
+    pub fn set_credential(&mut self, hash: Hash, user: &str, credential: Credential) {
+        self.users.entry(user.to_owned()).or_default().insert(hash, credential);
+    }
+
+    /// Every SCRAM credential with its user.
+    pub fn credentials(&self) -> impl Iterator<Item = (&str, Hash, &Credential)> {
+        let users = self.users.iter();
+        users.flat_map(|(name, of)| of.iter().map(|(hash, one)| (name.as_str(), *hash, one)))
+    }
+
+    /// The records that add those of the `initial` users who do not exist.
+    #[must_use]
+    pub fn missing_users(&self, initial: &Self) -> Vec<MetadataRecord> {
+        let missing = initial.credentials().filter(|(name, ..)| !self.has_user(name));
+        missing.map(|(name, hash, credential)| user_record(name, hash, credential)).collect()
+    }
+
+    /// The records that make the users equal to those of `wanted`.
+    #[must_use]
+    pub fn user_changes(&self, wanted: &Self) -> Vec<MetadataRecord> {
+        let stale =
+            self.credentials().filter(|(name, hash, _)| wanted.credential(*hash, name).is_none());
+        let removed = stale.map(|(name, hash, _)| {
+            let (name, mechanism) = (name.to_owned(), hash.number());
+            let record = RemoveUserScramCredentialRecord { name, mechanism };
+            MetadataRecord::RemoveUserScramCredentialRecord(record)
+        });
+        let changed = wanted
+            .credentials()
+            .filter(|(name, hash, one)| self.credential(*hash, name) != Some(one));
+        removed.chain(changed.map(|(name, hash, one)| user_record(name, hash, one))).collect()
     }
 
     /// What these records say, as they are stored.
@@ -49,10 +92,13 @@ impl Secured {
         match record {
             R::AccessControlEntryRecord(record) => {
                 let resource = (record.resource_type, record.pattern_type, &*record.resource_name);
-                // Controllers of Apache Kafka 3 kept principals without a type, too: such a rule is for nobody.
-                let acl =
-                    Acl::new(resource, ":", &record.host, record.operation, record.permission_type)
-                        .map(|acl| Acl { principal: record.principal.clone(), ..acl });
+                let acl = Acl::stored(
+                    resource,
+                    &record.principal,
+                    &record.host,
+                    record.operation,
+                    record.permission_type,
+                );
                 let acl =
                     acl.map_err(|why| format!("an ACL of the cluster is not known: {why}"))?;
                 self.acls.insert(record.id.0, acl);
@@ -65,8 +111,7 @@ impl Secured {
                     server_key: record.server_key.clone(),
                     iterations: record.iterations.unsigned_abs(),
                 };
-                let of = self.users.entry(record.name.clone()).or_default();
-                of.insert(hash_of(record.mechanism)?, credential);
+                self.set_credential(hash_of(record.mechanism)?, &record.name, credential);
             }
             R::RemoveUserScramCredentialRecord(record) => {
                 let hash = hash_of(record.mechanism)?;
@@ -85,9 +130,7 @@ impl Secured {
 
     /// Records that say all of this.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        let users = self.users.iter().flat_map(|(name, of)| {
-            of.iter().map(|(hash, credential)| user_record(name, *hash, credential))
-        });
+        let users = self.credentials().map(|(name, hash, one)| user_record(name, hash, one));
         let acls = self.acls.iter().map(|(id, acl)| acl_record(TopicId(*id), acl));
         acls.chain(users).chain(self.quotas.records())
     }
@@ -99,7 +142,8 @@ fn hash_of(mechanism: i8) -> Result<Hash, String> {
 }
 
 /// The record of a rule.
-pub(crate) fn acl_record(id: TopicId, acl: &Acl) -> MetadataRecord {
+#[must_use]
+pub fn acl_record(id: TopicId, acl: &Acl) -> MetadataRecord {
     MetadataRecord::AccessControlEntryRecord(AccessControlEntryRecord {
         id,
         resource_type: acl.kind.number(),

@@ -197,6 +197,8 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
     if on.is_empty() {
         return Err("say of what: --topic, --group, --transactional-id or --cluster".to_owned());
     }
+    // Kafka would store an ACL with such a host, and never apply it.
+    access::acl::check_host(&rule.host)?;
     let mut creations = Vec::new();
     for (resource_type, resource_pattern_type, resource_name) in on {
         creations.extend(rule.operations.iter().map(|operation| AclCreation {
