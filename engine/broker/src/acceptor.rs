@@ -5,6 +5,7 @@ use crate::network::connection;
 use crate::network::memory::HeldAnswer;
 use crate::network::moving::{Moving, Places, Visitor};
 use crate::network::open_files::ConnectionPlace;
+use crate::network::peers::{PeerPlace, Scope, address_limit};
 use crate::observe::logging::{warning, warning_of};
 use crate::shard::shard::{Message, Shard};
 use crate::steering::wanted_by;
@@ -158,20 +159,25 @@ impl Acceptor {
 
 /// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
 /// the listener's queue meanwhile, as in Kafka.
-async fn until_place(shard: &Shard) -> Option<ConnectionPlace> {
-    let files = &shard.node.open_files;
+async fn until_place(shard: &Shard, listener: usize) -> Option<(ConnectionPlace, PeerPlace)> {
+    let (files, config) = (&shard.node.open_files, &shard.node.config);
+    let listener_max = config.listener_limits[listener].connections_max;
     let mut told_at = None;
     loop {
-        if let Some(place) = files.connect() {
-            return Some(place);
-        }
+        let limit = match shard.node.peers.connect(Scope::Listener(listener), listener_max) {
+            Some(of_listener) => match files.connect() {
+                Some(place) => return Some((place, of_listener)),
+                None => files.connections_max,
+            },
+            None => listener_max,
+        };
         let now = clock::now();
         if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
             told_at = Some(now);
             warning!(
-                "{} connections are open, as many as may be: others wait until one of them is closed; \
-                 max.connections and the limit of open files (`ulimit -n`) decide",
-                files.connections_max
+                "{limit} connections are open, as many as may be: others wait until one of them is closed; \
+                 max.connections and the limit of open files (`ulimit -n`) decide listener={}",
+                config.listeners[listener].name
             );
         }
         if shard.stopping.get() {
@@ -186,8 +192,11 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
         match acceptor.listeners[listener].accept().await {
             Ok(socket) => {
                 let address = socket.peer_address();
-                let of_address = match address.map(|address| shard.node.peers.connect(address.ip()))
-                {
+                let count = |ip| {
+                    let limit = address_limit(&shard.node.config, &shard.image(), ip);
+                    shard.node.peers.connect(Scope::Address(ip), limit)
+                };
+                let of_address = match address.map(|address| count(address.ip().to_canonical())) {
                     Some(None) => {
                         let ip = address.expect("looked at above").ip();
                         warning_of!(
@@ -202,7 +211,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                 };
                 let socket = Rc::new(socket);
                 let now = clock::now();
-                let begins_at = shard.node.peers.begins_at(now);
+                let begins_at = shard.node.peers.begins_at(listener, now);
                 if begins_at > now {
                     timer::sleep_until(begins_at).await;
                     if socket.has_hung_up() {
@@ -210,7 +219,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                     }
                 }
                 let number = acceptor.note(shard, &socket);
-                let places = (until_place(shard).await, of_address);
+                let places = (until_place(shard, listener).await, of_address);
                 let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
                 spawn(async move {
                     let door = &shard.node.config.doors[listener];
@@ -222,7 +231,9 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         }
                         Err(why) => {
                             let from = address.map_or("?".to_owned(), |at| at.to_string());
-                            warning_of!(address, "connection from {from} closed: {why}");
+                            if let Some(why) = why {
+                                warning_of!(address, "connection from {from} closed: {why}");
+                            }
                             acceptor.peers.borrow_mut().remove(&number);
                         }
                     }

@@ -1,12 +1,11 @@
 //! What a start finds in the data directories, and whether this node may go on with it.
 
 use crate::config::Config;
-use crate::network::listeners::Endpoint;
 use crate::observe::logging::{error, info, warning};
 use std::path::Path;
 use storage::LeftTails;
 use storage::directory::data_dirs::{Found, FoundDir};
-use storage::directory::notes::{self, COPY_OF, MEMBER_OF};
+use storage::directory::notes::{self, COPY_OF, INITIAL_USERS_CREATED, MEMBER_OF};
 
 /// Whose the data directories are.
 #[derive(Default)]
@@ -15,17 +14,13 @@ pub(crate) struct Owner {
     pub(crate) member_of: Option<String>,
     /// They have topics that a cluster is to begin with.
     pub(crate) brings: bool,
+    /// The initial SCRAM users were created while the broker was standalone.
+    pub(crate) has_initial_users: bool,
 }
 
 /// A copy takes no writes, and what took some is no copy; what a cluster's controllers decide on is nobody's own: none
 /// becomes another by a forgotten setting.
-///
-/// Its controller, if it has one, is `at` that address.
-pub(crate) async fn check_owner(
-    config: &Config,
-    found: &Found,
-    at: Option<&Endpoint>,
-) -> Result<Owner, String> {
+pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner, String> {
     let dirs: Vec<&Path> = found.dirs.iter().map(|found| found.dir.path()).collect();
     let noted = async |note| notes::noted(&dirs, note).await.map_err(|error| error.to_string());
     let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
@@ -37,15 +32,19 @@ pub(crate) async fn check_owner(
         ));
     }
     let has_own = member_of.is_none() && !found.catalog.topics.is_empty();
-    let servers = config.controller.as_ref().map_or(&[][..], |here| &here.servers);
-    // It waits for no other controller then.
-    let begins = at.is_some_and(|at| servers.iter().all(|server| *server == at.to_string()));
+    let begins = config.controller.as_ref().is_some_and(|here| here.is_sole);
     if config.member.is_some() && has_own && !begins {
         return Err(format!(
-            "{first} has topics of its own, which the controllers do not know: begin a cluster with it \
-             (process.roles=broker,controller without other controllers), and have others join that; or give an empty directory"
+            "{first} has topics of its own, which the controllers do not know. Set weir.standalone=true to \
+             serve them as before, start a cluster from them (process.roles=broker,controller without \
+             other controllers), or join with an empty directory"
         ));
     }
+    // A broker without topics may still have ACLs and users, which its cluster must inherit.
+    let has_metadata = !found.catalog.secured.is_empty() || !found.catalog.groups.is_empty();
+    let brings =
+        config.member.is_some() && begins && (has_own || member_of.is_none() && has_metadata);
+    let has_initial_users = noted(INITIAL_USERS_CREATED).await?.is_some();
     match (known, &config.shadow) {
         (Some(cluster_id), None) => Err(format!(
             "{first} is a copy of cluster {cluster_id}, as its file {COPY_OF} records: give weir.shadow.of to go on copying; to let it accept writes, \
@@ -55,7 +54,7 @@ pub(crate) async fn check_owner(
             "{first} has topics of its own, and cannot become a copy of {} (weir.shadow.of): give an empty directory",
             shadow.servers
         )),
-        _ => Ok(Owner { member_of, brings: config.member.is_some() && has_own }),
+        _ => Ok(Owner { member_of, brings, has_initial_users }),
     }
 }
 

@@ -71,6 +71,7 @@ impl Means {
                 denial.remedy()
             );
         }
+        config.warnings.iter().for_each(|text| warning!("{text}"));
         if open_files < LIMIT_IS_LOW {
             warning!(
                 "only {open_files} files may be open, half of them logs: with more partitions than that files are \

@@ -13,6 +13,7 @@ use crate::found::{Owner, check_owner, tell_found, tell_left};
 use crate::lost_tail;
 pub use crate::machine::Means;
 use crate::machine::shard_thread;
+use crate::metadata::initial_users::create_initial_users;
 use crate::network::listeners::{Endpoint, ListenerSetting};
 use crate::network::open_files::{self, OpenFiles};
 use crate::network::peers::Peers;
@@ -269,6 +270,7 @@ async fn lead(
         shard.call(to, |shard| async move { look_after(&shard) }).await;
     }
     take_reserves(&shard).await;
+    create_initial_users(&shard).await;
     let acceptor = Acceptor::new(listeners);
     spawn({
         let (shard, acceptor) = (Rc::clone(&shard), Rc::clone(&acceptor));
@@ -296,7 +298,7 @@ async fn lead(
         recovery = recovery.filter(|_| !begun);
     };
     info!("stopping");
-    if let Some(member) = member.filter(|_| failure.is_none()) {
+    if let Some(member) = member.filter(|_| failure.is_none() && node.config.controlled_shutdown) {
         cluster::leave(&member).await;
     }
     acceptor.stop();
@@ -639,7 +641,7 @@ async fn start(mut config: Config, means: &mut Means) -> Result<Started, String>
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
     let mut found = found.map_err(|error| error.to_string())?;
     tell_found(&found);
-    let owner = check_owner(&config, &found, controller.as_ref().map(|(_, at)| at)).await?;
+    let owner = check_owner(&config, &found).await?;
     let store = found.catalog_store();
     let catalog = std::mem::take(&mut found.catalog);
     let (found_dirs, mut recovery) = found.split();
@@ -679,7 +681,7 @@ async fn start(mut config: Config, means: &mut Means) -> Result<Started, String>
         memory_dir,
         told_of_memory: AtomicBool::new(false),
         open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
-        peers: Peers::new(config.connections_per_ip_max, config.connections_per_s_max),
+        peers: Peers::new(&config),
         unmigrated: OnceLock::new(),
         config,
     };
@@ -748,7 +750,9 @@ fn look_after(shard: &Rc<Shard>) {
         cluster::look_after(shard);
     }
     spawn(Rc::clone(shard).mend_for_ever());
-    spawn(compaction::look_after(Rc::clone(shard)));
+    if shard.node.config.compacts {
+        spawn(compaction::look_after(Rc::clone(shard)));
+    }
 }
 
 fn begin(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Shard> {

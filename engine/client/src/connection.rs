@@ -10,6 +10,7 @@ use runtime::random;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
@@ -44,6 +45,8 @@ pub struct Connection {
     buffer: Option<ReceiveBuffer>,
     /// The broker hangs up some time after that (KIP-368), or it was asked for.
     renew_at: Option<Nanos>,
+    /// From this time on, the next control request first renews the SASL session.
+    reauthenticate_at: Option<Nanos>,
 }
 
 impl Connection {
@@ -93,19 +96,10 @@ impl Connection {
             buffer: Some(ReceiveBuffer::new(&mut pool)),
             pool,
             renew_at: None,
+            reauthenticate_at: None,
         };
         connection.negotiate().await.map_err(cannot)?;
-        if let Some((mechanism, known)) = &settings.security.login {
-            let credentials = match known {
-                Known::By(credentials) => credentials.clone(),
-                Known::Bearer(tokens) => Credentials::Bearer {
-                    token: tokens.token().await?,
-                    extensions: tokens.extensions.clone(),
-                },
-            };
-            let authenticated = connection.authenticate(mechanism, credentials).await;
-            authenticated.map_err(|why| format!("broker {address}: {mechanism}: {why}"))?;
-        }
+        connection.start_session().await.map_err(|why| format!("broker {address}: {why}"))?;
         if let Some(after) = settings.renew_after {
             // Not all at once: between half the time and one and a half.
             let at =
@@ -114,6 +108,28 @@ impl Connection {
                 Some(connection.renew_at.map_or(at, |login_ends| login_ends.min(at)));
         }
         Ok(connection)
+    }
+
+    /// Authenticates, or re-authenticates on the same connection (KIP-368).
+    async fn start_session(&mut self) -> Result<(), String> {
+        let security = std::sync::Arc::clone(&self.settings.security);
+        let Some((mechanism, known)) = &security.login else { return Ok(()) };
+        let credentials = match known {
+            Known::By(credentials) => credentials.clone(),
+            Known::Bearer(tokens) => Credentials::Bearer {
+                token: tokens.token().await?,
+                extensions: tokens.extensions.clone(),
+            },
+        };
+        let authenticated = self.authenticate(mechanism, credentials).await;
+        self.reauthenticate_at = self.renew_at;
+        authenticated.map_err(|why| format!("{mechanism}: {why}"))
+    }
+
+    /// Renews the session if that is due. The box breaks the recursion through `ask_within`.
+    fn renew_session(&mut self) -> Option<Pin<Box<dyn Future<Output = Result<(), String>> + '_>>> {
+        self.reauthenticate_at.take_if(|at| clock::now() >= *at)?;
+        Some(Box::pin(self.start_session()))
     }
 
     /// Says who one is (KIP-43, KIP-152).
@@ -221,6 +237,9 @@ impl Connection {
         version: i16,
         limit: Duration,
     ) -> Result<A, String> {
+        if let Some(renewal) = self.renew_session() {
+            renewal.await?;
+        }
         let mut out = Vec::new();
         self.begin(&mut out, Q::KEY, version);
         request.encode(&mut out, version);

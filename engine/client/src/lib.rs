@@ -3,9 +3,11 @@
 //! In: an address. Out: typed answers. Never: retries that nobody asked for.
 #![forbid(unsafe_code)]
 
+mod client_file;
 mod cluster;
 mod connection;
 mod http;
+mod jaas_file;
 mod names;
 mod reach;
 mod sasl;
@@ -13,12 +15,14 @@ mod settings;
 mod snapshots;
 mod tokens;
 
+pub use client_file::{is_security_setting, parse_client_file};
 pub use cluster::{
     Cluster, Node, TopicView, committed_offsets, create, delete, describe, end_offsets,
     find_coordinator, leaders_of, open_any, start_offsets,
 };
 pub use connection::{Connection, receive_frame};
 pub use http::http_get;
+pub use jaas_file::jaas_section;
 pub use names::addresses_of;
 pub use reach::{is_refused, listens, within};
 pub use settings::{CommandConfig, Security, Settings};

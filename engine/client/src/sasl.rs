@@ -1,6 +1,6 @@
 //! SASL as Kafka's clients speak it: PLAIN, SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). Messages only, nothing is sent.
 
-use access::scram::{Hash, attribute, escaped};
+use access::scram::{Hash, ITERATIONS, attribute, escaped};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;
@@ -124,6 +124,9 @@ impl Exchange {
         let rounds = attribute(first, 'i').and_then(|text| text.parse::<NonZeroU32>().ok());
         let rounds =
             rounds.filter(|rounds| rounds.get() <= ITERATIONS_MAX).ok_or_else(malformed)?;
+        if rounds.get() < *ITERATIONS.start() {
+            return Err(format!("the server asks for only {rounds} SCRAM iterations"));
+        }
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err("the server answers another client's SCRAM".to_owned());
         }
@@ -164,6 +167,7 @@ mod tests {
         assert_eq!(String::from_utf8(last).unwrap(), expected);
         let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
         assert_eq!(client.answer(proof), Ok(None));
+        assert!(exchange().answer(&challenge[..challenge.len() - 1]).is_err(), "409 iterations");
         // A server that does not know the password, one that refuses, and one that answers somebody else.
         for (first, second) in [
             (&challenge[..], &b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5="[..]),

@@ -1,6 +1,8 @@
 //! What a client says of itself and whom it trusts: Kafka's client properties (`--command-config`), read once.
 
+use crate::client_file::{normalize, parse_client_file, unused};
 use crate::http::post_json;
+use crate::jaas_file::jaas_section;
 use crate::sasl::Credentials;
 use crate::tokens::Tokens;
 use access::jaas::Login;
@@ -97,8 +99,6 @@ impl std::fmt::Debug for Security {
 }
 
 const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
-/// What is understood or means nothing here; other names are told, for they may have been meant.
-const OURS: [&str; 3] = ["security.", "ssl.", "sasl."];
 
 impl Security {
     /// Posts JSON to something beside the brokers, as a schema registry, as this NAME:PASSWORD; the answer's body. Trusted
@@ -126,12 +126,19 @@ impl Security {
     pub fn read(path: &Path) -> Result<(Self, Vec<String>), String> {
         let named = |why: String| format!("{}: {why}", path.display());
         let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
-        let found = java_properties::read(&bytes[..]).map_err(|error| named(error.to_string()))?;
-        let found: BTreeMap<String, String> =
-            found.into_iter().map(|(name, value)| (name, value.trim().to_owned())).collect();
-        let unused = found.keys().filter(|name| !OURS.iter().any(|ours| name.starts_with(ours)));
-        let unused = unused.cloned().collect();
-        Ok((Self::of(&found).map_err(named)?, unused))
+        let entries = parse_client_file(&bytes).map_err(named)?;
+        let unused = unused(&entries);
+        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
+        Ok((Self::of_client(settings).map_err(named)?, unused))
+    }
+
+    /// Reads a user's client settings, which may have placeholders and librdkafka's names.
+    ///
+    /// # Errors
+    /// The message names the invalid setting and the remedy.
+    fn of_client(settings: BTreeMap<String, String>) -> Result<Self, String> {
+        let (settings, provided) = normalize(settings)?;
+        Self::of(&settings).map_err(|why| properties::hide(&why, &provided))
     }
 
     /// As these properties say.
@@ -146,9 +153,8 @@ impl Security {
             "SASL_PLAINTEXT" => (false, true),
             "SASL_SSL" => (true, true),
             _ => {
-                return Err(format!(
-                    "security.protocol={protocol}: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL is expected"
-                ));
+                let why = "security.protocol must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+                return Err(why.to_owned());
             }
         };
         Ok(Self {
@@ -159,10 +165,19 @@ impl Security {
 }
 
 fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Known), String> {
-    let mechanism = properties.get("sasl.mechanism").map_or("GSSAPI", String::as_str);
-    let jaas = properties.get("sasl.jaas.config").map(|text| Login::read(text)).transpose()?;
-    let absent =
-        || format!("sasl.mechanism={mechanism} needs sasl.jaas.config, which says who you are");
+    let mechanism = properties.get("sasl.mechanism").map(|name| name.to_ascii_uppercase());
+    let mechanism = mechanism.ok_or_else(|| {
+        format!("set sasl.mechanism to {MECHANISMS}; its default, GSSAPI, is not supported")
+    })?;
+    let jaas = match properties.get("sasl.jaas.config").filter(|text| !text.is_empty()) {
+        Some(text) => Some(Login::read(text)?),
+        None => jaas_section(properties, &["KafkaClient"])?.into_iter().flatten().next(),
+    };
+    let absent = || {
+        format!(
+            "sasl.mechanism={mechanism} needs sasl.jaas.config, or sasl.username and sasl.password"
+        )
+    };
     let scram = |hash| -> Result<Known, String> {
         let login = jaas.as_ref().ok_or_else(absent)?;
         Ok(Known::By(Credentials::Scram {
@@ -172,7 +187,7 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
             is_delegation_token: login.options.get("tokenauth").is_some_and(|text| text == "true"),
         }))
     };
-    Ok(match mechanism {
+    Ok(match mechanism.as_str() {
         "PLAIN" => {
             let login = jaas.as_ref().ok_or_else(absent)?;
             let (username, password) = (login.option("username")?, login.option("password")?);
@@ -187,7 +202,7 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
                 Known::Bearer(Tokens::of(login, properties, || client_config(properties))?),
             )
         }
-        other => return Err(format!("sasl.mechanism={other} is not spoken: {MECHANISMS} is")),
+        _ => return Err(format!("this sasl.mechanism is not supported; use {MECHANISMS}")),
     })
 }
 
@@ -196,7 +211,8 @@ mod tests {
     use super::*;
 
     fn of(text: &str) -> Result<Security, String> {
-        Security::of(&java_properties::read(text.as_bytes()).unwrap().into_iter().collect())
+        let entries = parse_client_file(text.as_bytes())?;
+        Security::of_client(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
     }
 
     #[test]

@@ -182,6 +182,10 @@ impl Controller {
         if self.balance_at_ms.is_some_and(|at| self.now_ms >= at) {
             self.balance_at_ms = self.defaults.balance_every_ms.map(|every| self.now_ms + every);
             self.balance();
+            // A restart may have enabled unclean elections while partitions were already offline.
+            if self.is_unclean_allowed("") {
+                self.on_in_sync_min_changed(None);
+            }
         }
     }
 
@@ -229,7 +233,8 @@ impl Controller {
             let set = self.state.settings.get(&(resource_type, name.to_owned()));
             set.and_then(|set| set.get(NAME).cloned())
         };
-        of(RESOURCE_TOPIC, topic).or_else(|| of(RESOURCE_BROKER, "")).as_deref() == Some("true")
+        let dynamic = of(RESOURCE_TOPIC, topic).or_else(|| of(RESOURCE_BROKER, ""));
+        dynamic.as_ref().or(self.defaults.on_broker.get(NAME)).is_some_and(|value| value == "true")
     }
 
     /// A number below `bound`, another one each time.

@@ -26,8 +26,27 @@ const SUBTRACT: i8 = 3;
 /// The setting that holds back moves between the directories of a broker.
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The limit on connections from one address.
+pub const PER_IP: &str = "max.connections.per.ip";
+/// The addresses that have their own limit.
+pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
+
 /// What only brokers have, and what can be set while they run.
 const OF_BROKERS: &[TopicSetting] = &[
+    TopicSetting {
+        name: PER_IP,
+        from_broker: None,
+        default: "2147483647",
+        kind: Kind::Number(0, i32::MAX as i64),
+        about: "The maximum number of connections from one IP address",
+    },
+    TopicSetting {
+        name: PER_IP_OVERRIDES,
+        from_broker: None,
+        default: "",
+        kind: Kind::AddressLimits,
+        about: "The connection limits of individual IP addresses",
+    },
     TopicSetting {
         name: "leader.replication.throttled.rate",
         from_broker: None,
@@ -55,6 +74,8 @@ const OF_BROKERS: &[TopicSetting] = &[
 #[must_use]
 pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
     let warning = |(name, value): (&String, &String)| {
+        // Other dynamic values have no effect here, and they may be secret.
+        setting_of(RESOURCE_BROKER, name).ok()?;
         let dynamic = in_force.get(name).filter(|dynamic| *dynamic != value)?;
         Some(format!(
             "{name}={value} is configured, but the cluster-wide value {dynamic} is in force; to change it, run: \
@@ -212,7 +233,7 @@ pub fn check_for_controllers(
             "log.retention.ms" if within(i64::MIN, i64::MAX)? == "0" => {
                 return Err(invalid("it is -1, or 1 at least"));
             }
-            "log.retention.ms" => {}
+            "log.retention.ms" | PER_IP_OVERRIDES => {}
             _ if setting_of(resource_type, name).is_ok() || READ_AT_START.contains(&name) => {
                 read_setting(resource_type, name, value)?;
             }

@@ -6,6 +6,7 @@ use model::limits::PARTITIONS_MAX;
 use model::{ErrorCode, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use wire::messages::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse};
 
 /// Groups that may have settings of their own.
 const GROUPS_WITH_SETTINGS_MAX: usize = 10_000;
@@ -275,6 +276,29 @@ fn more_partitions(there: usize, added: usize) -> Result<usize, Refusal> {
 fn find(topics: &mut [Topic], id: TopicId) -> Result<&mut Topic, Refusal> {
     let gone = || (ErrorCode::UnknownTopicOrPartition, "no such topic".to_owned());
     topics.iter_mut().find(|topic| topic.id == id).ok_or_else(gone)
+}
+
+/// The response that rejects every topic of a DeleteTopics request with this error.
+#[must_use]
+pub fn reject_deletions(request: &DeleteTopicsRequest, error_code: i16) -> DeleteTopicsResponse {
+    let named = request.topic_names.iter().map(|name| (Some(name.clone()), TopicId::ZERO));
+    let states = request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
+    let rejected = |(name, topic_id)| DeletableTopicResult {
+        name,
+        topic_id,
+        error_code,
+        ..Default::default()
+    };
+    let responses = named.chain(states).map(rejected).collect();
+    DeleteTopicsResponse { responses, ..Default::default() }
+}
+
+/// The response under `delete.topic.enable=false`. Versions before 3 do not know its error code.
+#[must_use]
+pub fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
+    let error =
+        if version < 3 { ErrorCode::InvalidRequest } else { ErrorCode::TopicDeletionDisabled };
+    reject_deletions(request, error.code())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use crate::duration::duration_ms;
 use crate::in_force::{InForce, SettingValues};
 use crate::topic_settings::{Kind, TopicSetting};
 use model::limits::SETTING_BYTES_MAX;
+use std::cmp::Ordering;
 
 /// A setting of a group is declared as one of a topic is.
 pub type GroupSetting = TopicSetting;
@@ -236,6 +237,35 @@ pub fn number(on_group: &SettingValues, on_broker: &SettingValues, name: &str) -
     text(on_group, on_broker, name).parse().expect("checked when set")
 }
 
+/// The name of the broker setting that gives a group setting its "min" or "max".
+fn bound_name(name: &str, bound: &str) -> Option<String> {
+    let (protocol, rest) = name.split_once('.')?;
+    Some(format!("group.{protocol}.{bound}.{}", rest.trim_start_matches("num.")))
+}
+
+/// Whether a broker setting is such a bound, as `group.consumer.max.session.timeout.ms` is.
+#[must_use]
+pub fn is_bound(broker_setting: &str) -> bool {
+    let names =
+        GROUP_SETTINGS.iter().flat_map(|one| ["min", "max"].map(|b| bound_name(one.name, b)));
+    names.flatten().any(|name| name == broker_setting)
+}
+
+/// Applies the bounds that the broker's configuration sets.
+fn check_bounds(on_group: &SettingValues, on_broker: &SettingValues) -> Result<(), String> {
+    for (name, value) in on_group {
+        for (bound, violation) in [("min", Ordering::Less), ("max", Ordering::Greater)] {
+            if let Some(bound) = bound_name(name, bound)
+                && let Some(Ok(limit)) = on_broker.get(&bound).map(|text| text.parse::<i64>())
+                && value.parse::<i64>().is_ok_and(|value| value.cmp(&limit) == violation)
+            {
+                return Err(format!("{name}={value} violates the broker's {bound}={limit}"));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Checks settings of a group that have to do with each other.
 ///
 /// # Errors
@@ -252,7 +282,7 @@ pub fn check_together(on_group: &SettingValues, on_broker: &SettingValues) -> Re
             ));
         }
     }
-    Ok(())
+    check_bounds(on_group, on_broker)
 }
 
 /// What holds for a share group.

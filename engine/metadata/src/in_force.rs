@@ -1,6 +1,7 @@
 //! The settings in force for a topic, and what they mean for those who write, keep and compact.
 
 use crate::topic_settings::{TopicSetting, default_name, setting};
+use model::limits::SEGMENT_BYTES_MAX;
 use model::{Compression, LogSettings, Retention};
 use partition::Durability;
 use std::collections::BTreeMap;
@@ -221,7 +222,7 @@ impl InForce<'_> {
         let compacts = self.has_policy("compact");
         let lag_ms = if compacts { self.number("max.compaction.lag.ms") } else { i64::MAX };
         LogSettings {
-            segment_bytes: self.number("segment.bytes") as u32,
+            segment_bytes: (self.number("segment.bytes") as u32).min(SEGMENT_BYTES_MAX),
             segment_ms: self.number("segment.ms").min(lag_ms),
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::duration::duration_ms;
 use model::TopicName;
-use model::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
+use model::limits::{SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
 
 /// One topic setting.
 pub struct TopicSetting {
@@ -41,6 +41,8 @@ pub enum Kind {
     Start,
     /// The name of a topic, or none.
     TopicName,
+    /// A list of `IP:COUNT`.
+    AddressLimits,
 }
 
 impl Kind {
@@ -49,7 +51,9 @@ impl Kind {
     pub fn code(&self) -> i8 {
         match self {
             Self::Flag | Self::Off => 1,
-            Self::Word(_) | Self::Version | Self::Start | Self::TopicName => 2,
+            Self::Word(_) | Self::Version | Self::Start | Self::TopicName | Self::AddressLimits => {
+                2
+            }
             Self::Number(_, high) if *high <= i64::from(i32::MAX) => 3,
             Self::Number(..) => 5,
             Self::Ratio => 6,
@@ -115,6 +119,11 @@ impl Kind {
                 Some(name) => Ok(name.to_string()),
                 None => Err("the name of a topic is expected".to_owned()),
             },
+            Self::AddressLimits => {
+                let is_ip = |(host, _): &(&str, usize)| host.parse::<std::net::IpAddr>().is_ok();
+                let are_ips = address_limits(value)?.iter().all(is_ip);
+                are_ips.then(|| value.to_owned()).ok_or_else(|| "use IP addresses here".to_owned())
+            }
             Self::Word(words) => one_of(words, value),
             // None of them.
             Self::Words(_) if value.is_empty() => Ok(String::new()),
@@ -124,6 +133,19 @@ impl Kind {
             }
         }
     }
+}
+
+/// Parses the value of `max.connections.per.ip.overrides`.
+///
+/// # Errors
+/// An element is not `HOST:COUNT`.
+pub fn address_limits(list: &str) -> Result<Vec<(&str, usize)>, String> {
+    let limits = list.split(',').filter(|element| !element.trim().is_empty()).map(|element| {
+        let (host, count) = element.rsplit_once(':')?;
+        Some((host.trim().trim_matches(['[', ']']), count.trim().parse().ok()?))
+    });
+    let expected = || "expected a list such as 10.0.0.1:100,10.0.0.2:0".to_owned();
+    limits.collect::<Option<_>>().ok_or_else(expected)
 }
 
 /// The elements of a list in their order. As in Kafka, a repeated element counts once.
@@ -185,7 +207,7 @@ topic_settings! {
         "A record that is not the newest of its key is compacted away after about this long";
     "max.decompressed.message.bytes", None, "2147483639", Kind::Number(1, 2_147_483_639),
         "Without effect: one bound holds for what any batch takes decompressed";
-    "max.message.bytes", Some("message.max.bytes"), "1048588", Kind::Number(0, 64 * 1024 * 1024),
+    "max.message.bytes", Some("message.max.bytes"), "1048588", Kind::Number(0, i32::MAX as i64),
         "Largest record batch, header included";
     "message.format.version", None, "3.0-IV1", Kind::Version,
         "Without effect: records are kept in format 2, which every client since 0.11 speaks";
@@ -214,16 +236,16 @@ topic_settings! {
     "retention.ms", Some("log.retention.ms"), "604800000", Kind::Number(-1, MAX),
         "Records older than this are deleted, -1: never";
     "segment.bytes", Some("log.segment.bytes"), "1073741824",
-        Kind::Number(SEGMENT_BYTES_MIN as i64, SEGMENT_BYTES_MAX as i64),
-        "A log file is closed before it grows beyond this";
+        Kind::Number(SEGMENT_BYTES_MIN as i64, i32::MAX as i64),
+        "The broker rolls a segment before it exceeds this size, or 1 GiB if that is smaller";
     "segment.index.bytes", None, "10485760", Kind::Number(4, i32::MAX as i64),
         "Without effect: an index is as large as its log file needs";
     "segment.jitter.ms", None, "0", Kind::Number(0, MAX),
         "Without effect";
     "segment.ms", Some("log.roll.ms"), "604800000", Kind::Number(1, MAX),
         "A log file is closed once it is this old";
-    "unclean.leader.election.enable", None, "false", Kind::Flag,
-        "Without effect on one node";
+    "unclean.leader.election.enable", Some("unclean.leader.election.enable"), "false", Kind::Flag,
+        "Whether a replica outside the ISR may become leader as a last resort, which can lose records";
     "weir.durability", Some("weir.durability"), "acks",
         Kind::Word(&["acks", "memory", "os", "disk"]),
         "What is answered when: acks (0 and 1: os, all: disk), or always memory, os or disk";
@@ -348,7 +370,7 @@ mod tests {
         let value = |name, value| nearest(name, value).0;
         assert_eq!(nearest("retention.ms", "7"), (Some("7".to_owned()), None));
         assert_eq!(value("segment.bytes", "14"), Some(SEGMENT_BYTES_MIN.to_string()));
-        assert_eq!(value("max.message.bytes", "2000000000"), Some((64 << 20).to_string()));
+        assert_eq!(value("max.message.bytes", "3000000000"), Some(i32::MAX.to_string()));
         let (none, why) = nearest("remote.storage.enable", "true");
         assert!(
             none.is_none() && why.is_some_and(|why| why.contains("remote.storage.enable=true"))

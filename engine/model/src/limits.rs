@@ -39,7 +39,7 @@ pub const DISK_BLOCK_BYTES: usize = 4096;
 pub const SLAB_BYTES: usize = 128 * 1024;
 /// A segment's index has at most one entry for this many bytes.
 pub const INDEX_INTERVAL_BYTES: u32 = 32 * 1024;
-/// Default and largest `log.segment.bytes`: positions are 32 bits and stay below 2^31.
+/// The largest segment, and so the largest batch: positions are 32 bits and stay below 2^31.
 pub const SEGMENT_BYTES_MAX: u32 = 1024 * 1024 * 1024;
 /// Smallest `log.segment.bytes`.
 pub const SEGMENT_BYTES_MIN: u32 = 1024;

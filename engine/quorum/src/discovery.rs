@@ -65,7 +65,7 @@ async fn describe(mut connection: Connection) -> Result<Found, String> {
     let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
     if cluster.error_code != 0 {
         let why = cluster.error_message.unwrap_or_default();
-        return Err(format!("this is not a controller listener: {why}"));
+        return Err(format!("DescribeCluster for controllers failed: {why}"));
     }
     // Of a controller of Apache Kafka only the one that leads answers this.
     let asked = DescribeQuorumRequest::of_metadata();

@@ -10,6 +10,7 @@ use client::Security;
 use consensus::{Kept, LogEnd, Voter};
 use controller::{Controller, Defaults};
 use metadata::alterations::{RESOURCE_BROKER, overridden_settings};
+use metadata::secured::Secured;
 use model::{ErrorCode, TopicId};
 use runtime::clock;
 use runtime::notify::Notify;
@@ -69,6 +70,12 @@ pub struct Settings {
     pub to_controllers: Arc<Security>,
     /// Whose rights are looked at; none: everybody may do everything.
     pub guard: Option<Arc<Guard>>,
+    /// The SCRAM users with which a new cluster starts.
+    pub initial_users: Secured,
+    /// The SCRAM users of the controller listener, which must work before any metadata exists.
+    pub listener_users: Secured,
+    /// `delete.topic.enable`.
+    pub deletes_topics: bool,
     /// For the one that is active.
     pub defaults: Defaults,
     /// Writes to the log.
@@ -292,6 +299,11 @@ impl Node {
             voter.lead_from(end.offset);
         }
         let state = self.log.borrow().state_at(i64::MAX)?;
+        if self.settings.guard.is_none() && !state.secured.acls.is_empty() {
+            let why = "the cluster has ACLs, and this controller would allow every request; set \
+                       authorizer.class.name=StandardAuthorizer";
+            return Err(why.to_owned());
+        }
         // A power cut may have left the batch before it, and not the one that says what the cluster has.
         let begins = state.features.is_empty();
         let mut first = vec![ControlRecord::LeaderChange(self.leader_change())];
@@ -304,6 +316,18 @@ impl Node {
         if begins && self.settings.brings {
             // In one batch with what every cluster begins with: all of it, or nothing.
             controller.begin_with(self.handle.brought.get().cloned().unwrap_or_default());
+        }
+        let users = controller.state().secured.missing_users(&self.settings.initial_users);
+        match (users.len(), begins) {
+            (0, _) => {}
+            (count, true) => {
+                self.info(&format!("The cluster starts with {count} initial SCRAM credentials."));
+                controller.begin_with(users);
+            }
+            _ => self.warn(
+                "An initial SCRAM user does not exist. Only a new cluster creates these users; \
+                 run `weir user set`.",
+            ),
         }
         if !self.settings.is_broker {
             let in_force = controller.state().set_on(RESOURCE_BROKER, "");

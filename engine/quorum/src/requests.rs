@@ -205,18 +205,7 @@ decided! {
         };
     DeleteTopicsRequest in_parts => DeleteTopicsResponse,
         |me, asked, _| me.delete_topics(asked),
-        |asked, error_code| {
-            let named = asked.topic_names.iter().map(|name| (Some(name.clone()), Default::default()));
-            let states = asked.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
-            let refused = |(name, topic_id)| DeletableTopicResult {
-                name,
-                topic_id,
-                error_code,
-                ..Default::default()
-            };
-            let responses = named.chain(states).map(refused).collect();
-            DeleteTopicsResponse { responses, ..Default::default() }
-        };
+        metadata::changes::reject_deletions;
     CreatePartitionsRequest in_parts => CreatePartitionsResponse,
         |me, asked, _| me.create_partitions(asked),
         |asked, error_code| CreatePartitionsResponse {

@@ -6,8 +6,10 @@ use crate::requests::{decide, decide_for, is_of_clients};
 use crate::visitors::Visitor;
 use crate::voters::key;
 use crate::{changes, describe, disk, formation, opening, peers, place};
+use access::acl::Operation;
 use access::{ANONYMOUS, Who};
 use consensus::{LogEnd, NodeId, VoteRequest as Vote};
+use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
 use metadata::permitted::to_cluster;
 use model::limits::CONTROL_FRAME_BYTES_MAX;
@@ -150,7 +152,8 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
     match node.settings.door.open(socket, &pool).await {
         Ok((stream, login)) => answer_each(&node, &visitor, &stream, login, &told).await,
-        Err(why) => node.on_connection_closed(&why),
+        Err(Some(why)) => node.on_connection_closed(&why),
+        Err(None) => {}
     }
     node.visitors.forget(&visitor);
     drop(visitor);
@@ -195,7 +198,8 @@ async fn answer_each(
         }
         node.visitors.receives(visitor, wanted.unwrap_or(0), clock::now());
         buffer.make_room(wanted.unwrap_or(0), &mut pool);
-        if !stream.receive(&mut buffer, 0).await.is_ok_and(|received| received > 0) {
+        let received = timer::before(login.deadline(), stream.receive(&mut buffer, 0)).await;
+        if !matches!(received, Some(Ok(1..))) {
             return;
         }
     }
@@ -209,13 +213,17 @@ async fn answer_one(
     frame: &[u8],
 ) -> Result<(Vec<u8>, Option<String>), String> {
     // Only those are known here that the settings name.
-    match login.on_frame(frame, |_, _| None)? {
+    let credential =
+        |hash, user: &str| node.settings.listener_users.credential(hash, user).cloned();
+    match login.on_frame(frame, credential)? {
         Turn::Passes => {
             let (code, who) = (frame.first_chunk::<2>(), login.who());
             let key = code.and_then(|code| ApiKey::of_controllers(i16::from_be_bytes(*code)));
             if key.is_some_and(|key| !is_of_clients(key)) && !is_node(node, who) {
                 let who = &who.principal;
-                return Err(format!("{who} is no node of the cluster: super.users has to name it"));
+                return Err(format!(
+                    "{who} lacks ClusterAction; if it is a node, add it to super.users"
+                ));
             }
             let answered = answer(node, login.who(), told, frame).await;
             answered.map(|out| (out, None)).map_err(|error| error.to_string())
@@ -230,7 +238,17 @@ async fn answer_one(
 
 /// Whether somebody is a node of the cluster, and may ask what only those ask.
 fn is_node(node: &Node, who: &Who) -> bool {
-    node.settings.guard.as_ref().is_none_or(|guard| guard.super_users.contains(&who.principal))
+    is_allowed(node, who, Operation::ClusterAction)
+}
+
+/// Authorizes an operation on the cluster. Only the active controller has the ACLs, so the others
+/// allow super users alone.
+fn is_allowed(node: &Node, who: &Who, operation: Operation) -> bool {
+    let Some(guard) = &node.settings.guard else { return true };
+    let by_acls = || {
+        node.decide(|active| guard.allows_on_cluster(&active.state().secured.acls, who, operation))
+    };
+    guard.super_users.contains(&who.principal) || by_acls().is_some_and(|(allows, _)| allows)
 }
 
 fn read<M: Message>(mut body: Reader<'_>, version: i16) -> Result<M, WireError> {
@@ -278,7 +296,7 @@ async fn answer(
         }
         ApiKey::EndQuorumEpoch => end_epoch(node, &read(body, version)?).encode(&mut out, version),
         ApiKey::DescribeCluster => {
-            describe::cluster(node, &read(body, version)?).encode(&mut out, version);
+            describe_cluster(node, who, &read(body, version)?).encode(&mut out, version);
         }
         ApiKey::DescribeConfigs => {
             crate::configs::describe(node, who, &read(body, version)?).encode(&mut out, version);
@@ -298,6 +316,22 @@ async fn answer(
     Ok(out)
 }
 
+/// Kafka requires Alter here. ClusterAction also suffices, because brokers find the active
+/// controller with this request.
+fn describe_cluster(
+    node: &Node,
+    who: &Who,
+    request: &DescribeClusterRequest,
+) -> DescribeClusterResponse {
+    if is_node(node, who) || is_allowed(node, who, Operation::Alter) {
+        return describe::cluster(node, request);
+    }
+    let why =
+        format!("{} is not authorized; if it is a node, add it to super.users", who.principal);
+    let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+    DescribeClusterResponse { error_code, error_message: Some(why), ..Default::default() }
+}
+
 /// Answers what clients may ask, too, by way of their brokers.
 async fn decide_any(
     node: &Rc<Node>,
@@ -313,7 +347,7 @@ async fn decide_any(
             decide_for(node, who, asked).await.encode(out, version);
         }};
     }
-    let may = may_to_cluster(node, who, key);
+    let may = to_cluster(key).is_none_or(|operation| is_allowed(node, who, operation));
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();
     match key {
         ApiKey::DescribeQuorum if !may => {
@@ -344,6 +378,9 @@ async fn decide_any(
         ApiKey::AssignReplicasToDirs => decide!(AssignReplicasToDirsRequest),
         ApiKey::AllocateProducerIds => decide!(AllocateProducerIdsRequest),
         ApiKey::CreateTopics => decide!(CreateTopicsRequest),
+        ApiKey::DeleteTopics if !node.settings.deletes_topics => {
+            deletion_disabled(&read(body, version)?, version).encode(out, version);
+        }
         ApiKey::DeleteTopics => decide!(DeleteTopicsRequest),
         ApiKey::CreatePartitions => decide!(CreatePartitionsRequest),
         ApiKey::AlterConfigs => decide!(AlterConfigsRequest),
@@ -355,16 +392,6 @@ async fn decide_any(
         other => return Err(WireError::UnknownApi(other as i16)),
     }
     Ok(())
-}
-
-/// Whether somebody may do to the cluster what a whole request needs.
-fn may_to_cluster(node: &Node, who: &Who, key: ApiKey) -> bool {
-    let (Some(guard), Some(needed)) = (&node.settings.guard, to_cluster(key)) else { return true };
-    // One that is not active knows no rules.
-    let by_rules = node.decide(|controller| {
-        guard.allows_on_cluster(&controller.state().secured.acls, who, needed)
-    });
-    by_rules.map_or_else(|| is_node(node, who), |(may, _)| may)
 }
 
 /// Answers what a client has asked a broker (KIP-590).

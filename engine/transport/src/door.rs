@@ -1,6 +1,6 @@
 //! How a listener lets clients in: its protocol, its certificate, and how they say who they are.
 
-use crate::login::Login;
+use crate::login::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
 use crate::tls::server_config;
 use crate::{Protocol, Renewed, Stream};
@@ -13,6 +13,7 @@ use runtime::{clock, random, timer};
 use rustls::{ServerConfig, ServerConnection};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +30,7 @@ pub struct Door {
     names: NameRules,
     /// What it knows of those who log in.
     sasl: Option<Arc<Mechanisms>>,
-    /// A login lasts so long (KIP-368); none: as long as its connection.
-    login_lasts: Option<Duration>,
+    limits: LoginLimits,
     /// Who gives a wrong password hears of it after so long.
     pub refuses_after: Duration,
     /// Is told why a new certificate is not taken up.
@@ -56,7 +56,6 @@ impl Door {
     ) -> Result<Self, String> {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
-        let login_lasts = Some(ms("connections.max.reauth.ms")).filter(|lasts| !lasts.is_zero());
         let sasl = protocol.has_sasl().then(|| mechanisms(properties)).transpose()?;
         let tls = protocol.has_tls().then(|| Renewed::new(properties, server_config));
         Ok(Self {
@@ -65,7 +64,7 @@ impl Door {
             tell,
             names: NameRules::read(text("ssl.principal.mapping.rules"))?,
             sasl: sasl.map(Arc::new),
-            login_lasts,
+            limits: LoginLimits::of(properties),
             refuses_after: ms("connection.failed.authentication.delay.ms"),
         })
     }
@@ -73,12 +72,12 @@ impl Door {
     /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
     ///
     /// # Errors
-    /// Why not.
+    /// The cause of the failure, or `None` if the peer closed the connection, as a port probe does.
     pub async fn open(
         &self,
         socket: Rc<Socket>,
         pool: &Rc<RefCell<ReceivePool>>,
-    ) -> Result<(Stream, Login), String> {
+    ) -> Result<(Stream, Login), Option<String>> {
         let host = socket.peer_address().map(|peer| peer.ip().to_canonical().to_string());
         let stream = match &self.tls {
             None => Stream::plain(socket),
@@ -90,7 +89,10 @@ impl Door {
                 let seconds = HANDSHAKE_WITHIN.as_secs();
                 let shaken =
                     shaken.ok_or_else(|| format!("no TLS handshake within {seconds} s"))?;
-                shaken.map_err(|error| format!("no TLS handshake: {error}"))?
+                shaken.map_err(|error| {
+                    let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
+                    (!closed.contains(&error.kind())).then(|| format!("no TLS handshake: {error}"))
+                })?
             }
         };
         // With SASL it is whoever logs in.
@@ -100,7 +102,7 @@ impl Door {
             Some(certificate) => format!("User:{}", self.names.name(&owner_of(&certificate)?)?),
         };
         let who = Who { principal, host: host.unwrap_or_default() };
-        Ok((stream, Login::new(self.sasl.clone(), self.login_lasts, who)))
+        Ok((stream, Login::new(self.sasl.clone(), self.limits, who)))
     }
 }
 
@@ -121,8 +123,9 @@ fn mechanisms(properties: &BTreeMap<String, String>) -> Result<Mechanisms, Strin
     }
     if found.served.contains(&Mechanism::Plain) {
         let jaas = jaas_of(properties, Mechanism::Plain.name())?.ok_or(
-            "PLAIN needs to know its users: listener.name.NAME.plain.sasl.jaas.config=org.apache.kafka.common.security\
-             .plain.PlainLoginModule required user_alice=\"PASSWORD\";",
+            "PLAIN has no users; set listener.name.NAME.plain.sasl.jaas.config=org.apache.kafka.common.security\
+             .plain.PlainLoginModule required user_alice=\"PASSWORD\"; or name a JAAS file with a KafkaServer \
+             section in java.security.auth.login.config",
         )?;
         let users = jaas.options.into_iter();
         let named =

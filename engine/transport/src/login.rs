@@ -6,6 +6,7 @@ use access::scram::{Credential, Hash};
 use model::ErrorCode;
 use runtime::clock::{self, Nanos};
 use runtime::random;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::frame::{PREFIX_BYTES, frame_bytes};
@@ -16,14 +17,47 @@ use wire::messages::{
 };
 use wire::{ApiKey, WireError};
 
-/// Who is not known yet may send no more at once: Kafka's `sasl.server.max.receive.size`.
-const STRANGER_BYTES_MAX: usize = 512 * 1024;
+/// The default of `sasl.server.max.receive.size`.
+const UNAUTHENTICATED_BYTES_MAX: usize = 512 * 1024;
+/// A connection that has not authenticated within this time is closed.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The limits of SASL authentication on one listener.
+#[derive(Clone, Copy)]
+pub(crate) struct LoginLimits {
+    /// The session lifetime of each of `Mechanism::ALL`. 0 means that sessions do not expire.
+    session_ms: [u64; Mechanism::ALL.len()],
+    frame_bytes_max: usize,
+}
+
+impl LoginLimits {
+    pub(crate) fn of(settings: &BTreeMap<String, String>) -> Self {
+        const REAUTH: &str = "connections.max.reauth.ms";
+        let number = |name: &str| settings.get(name).and_then(|text| text.parse::<u64>().ok());
+        let session_ms = Mechanism::ALL.map(|mechanism| {
+            let own = number(&format!("{}.{REAUTH}", mechanism.name().to_lowercase()));
+            // The cap of 34 years keeps the expiry within the clock's range.
+            own.or(number(REAUTH)).unwrap_or(0).min(1 << 40)
+        });
+        let bytes = number("sasl.server.max.receive.size").map(|bytes| bytes as usize);
+        Self { session_ms, frame_bytes_max: bytes.unwrap_or(UNAUTHENTICATED_BYTES_MAX) }
+    }
+
+    fn session(&self, mechanism: Mechanism) -> Option<Duration> {
+        let mut lifetimes = Mechanism::ALL.into_iter().zip(self.session_ms);
+        let (_, ms) = lifetimes.find(|(one, ms)| *one == mechanism && *ms > 0)?;
+        Some(Duration::from_millis(ms))
+    }
+}
 
 /// See the file's first line.
 pub struct Login {
     /// `None`: nobody has to log in here.
     sasl: Option<Arc<Mechanisms>>,
-    lasts: Option<Duration>,
+    limits: LoginLimits,
+    opened_at: Nanos,
+    /// The version of the last ApiVersions request before authentication.
+    api_versions: Option<i16>,
     who: Arc<Who>,
     state: State,
     /// The mechanism by which it logged in, and when that ends.
@@ -51,9 +85,16 @@ pub enum Turn {
 }
 
 impl Login {
-    /// `sasl`: what is known of those who must log in; a login holds for as long as `lasts` says.
-    pub(crate) fn new(sasl: Option<Arc<Mechanisms>>, lasts: Option<Duration>, who: Who) -> Self {
-        Self { sasl, lasts, who: Arc::new(who), state: State::Idle, known: None }
+    /// Starts a connection. Without `sasl`, the client need not authenticate.
+    pub(crate) fn new(sasl: Option<Arc<Mechanisms>>, limits: LoginLimits, who: Who) -> Self {
+        let (opened_at, who) = (clock::now(), Arc::new(who));
+        Self { sasl, limits, opened_at, api_versions: None, who, state: State::Idle, known: None }
+    }
+
+    /// The time by which the client must have authenticated, until it has.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Nanos> {
+        (!self.is_known()).then(|| self.opened_at + AUTHENTICATION_TIMEOUT)
     }
 
     /// Who it is; before a login nobody in particular.
@@ -79,12 +120,13 @@ impl Login {
         if let State::Proving { is_bare: true, .. } = self.state {
             let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
             let length = i32::from_be_bytes(*prefix);
-            let found = usize::try_from(length).ok().filter(|found| *found <= STRANGER_BYTES_MAX);
+            let found =
+                usize::try_from(length).ok().filter(|found| *found <= self.limits.frame_bytes_max);
             return found
                 .map(|found| Some(found + PREFIX_BYTES))
                 .ok_or(WireError::FrameLength(length));
         }
-        frame_bytes(bytes, max.min(STRANGER_BYTES_MAX))
+        frame_bytes(bytes, max.min(self.limits.frame_bytes_max))
     }
 
     /// Looks at a frame's payload, before it is taken for a request. `credential` finds what is known of a user.
@@ -103,6 +145,9 @@ impl Login {
         let code = payload.first_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
         let is_of_login =
             [ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16].contains(&code);
+        if code == ApiKey::ApiVersions as i16 && self.known.is_none() {
+            return self.check_api_versions(payload).map(|()| Turn::Passes);
+        }
         if !is_of_login {
             return self.check_other(ApiKey::from_code(code)).map(|()| Turn::Passes);
         }
@@ -125,8 +170,8 @@ impl Login {
             SaslAuthenticateRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
         let (answer, why) = match self.prove(&asked.auth_bytes, &sasl, credential) {
             Ok(auth_bytes) => {
-                let lifetime =
-                    self.known.and(self.lasts).filter(|_| matches!(self.state, State::Idle));
+                let lifetime = self.known.and_then(|(mechanism, _)| self.limits.session(mechanism));
+                let lifetime = lifetime.filter(|_| matches!(self.state, State::Idle));
                 let session_lifetime_ms = lifetime.map_or(0, |lasts| lasts.as_millis() as i64);
                 (
                     SaslAuthenticateResponse {
@@ -150,6 +195,18 @@ impl Login {
             None => Turn::Answered(frame),
             Some(why) => Turn::Refused(frame, why),
         })
+    }
+
+    /// Before authentication, a client may repeat ApiVersions only to fall back to an older version.
+    fn check_api_versions(&mut self, payload: &[u8]) -> Result<(), String> {
+        let version = payload.first_chunk().map_or(0, |[_, _, a, b]| i16::from_be_bytes([*a, *b]));
+        let newest = ApiKey::ApiVersions.api().version_max;
+        match self.api_versions.replace(version) {
+            Some(previous) if previous <= newest || version > newest => {
+                Err("the client repeated ApiVersions before it authenticated".to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether a request that is no part of a login may pass.
@@ -202,7 +259,7 @@ impl Login {
                 return (ErrorCode::IllegalSaslState, Some(why));
             }
             // Nobody has to log in again here.
-            Some(_) if self.lasts.is_none() => return (ErrorCode::IllegalSaslState, None),
+            Some((_, None)) => return (ErrorCode::IllegalSaslState, None),
             Some((before, _)) if before != wanted => {
                 let why = format!("it logged in by {} before, and now wants {name}", before.name());
                 return (ErrorCode::IllegalSaslState, Some(why));
@@ -234,8 +291,8 @@ impl Login {
                         format!("it was {} before, and is {principal} now", self.who.principal);
                     return Err(failed(why));
                 }
-                self.known =
-                    Some((proof.mechanism(), self.lasts.map(|lasts| clock::now() + lasts)));
+                let session = self.limits.session(proof.mechanism());
+                self.known = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
                 self.who = Arc::new(Who { principal, host: self.who.host.clone() });
                 self.state = State::Idle;
                 Ok(answer)
@@ -264,9 +321,11 @@ mod tests {
         let passwords = [("a", "x"), ("b", "y")].map(|(user, word)| (user.into(), word.into()));
         let served = vec![Mechanism::Plain, Mechanism::Scram(Hash::Sha256)];
         let sasl = Mechanisms { served, passwords: passwords.into(), secret: vec![1] };
-        let lasts = Some(Duration::from_millis(lasts_ms)).filter(|lasts| !lasts.is_zero());
+        let reauth = [("plain.", lasts_ms), ("", 7)];
+        let reauth =
+            reauth.map(|(of, ms)| (format!("{of}connections.max.reauth.ms"), ms.to_string()));
         let who = Who { principal: access::ANONYMOUS.to_owned(), host: "h".to_owned() };
-        Login::new(Some(Arc::new(sasl)), lasts, who)
+        Login::new(Some(Arc::new(sasl)), LoginLimits::of(&reauth.into()), who)
     }
 
     fn ask<M: Message>(login: &mut Login, request: &M, version: i16) -> Result<Turn, String> {
@@ -304,16 +363,20 @@ mod tests {
     fn nothing_is_served_before_a_login_but_versions() {
         in_twin(async {
             let mut login = login(0);
-            assert_eq!(ask(&mut login, &ApiVersionsRequest::default(), 3), Ok(Turn::Passes));
+            for (version, passes) in [(99, true), (3, true), (3, false)] {
+                let turn = ask(&mut login, &ApiVersionsRequest::default(), version);
+                assert_eq!(turn.is_ok(), passes);
+            }
+            assert!(login.deadline().is_some());
             assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
             assert_eq!(authenticate(&mut login, b"\0a\0x").error_code, 34, "no handshake");
             assert_eq!(handshake(&mut login, "GSSAPI", 1), 33);
             assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
-            let large = (STRANGER_BYTES_MAX as u32 + 1).to_be_bytes();
+            let large = (UNAUTHENTICATED_BYTES_MAX as u32 + 1).to_be_bytes();
             assert!(login.frame_bytes(&large, 100 << 20).is_err());
             let told = authenticate(&mut login, b"\0a\0x");
             assert_eq!((told.error_code, told.session_lifetime_ms), (0, 0));
-            assert_eq!(login.who().principal, "User:a");
+            assert_eq!((&*login.who().principal, login.deadline()), ("User:a", None));
             assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
             assert!(login.frame_bytes(&large, 100 << 20).is_ok());
             assert_eq!(handshake(&mut login, "PLAIN", 1), 34, "once is enough");

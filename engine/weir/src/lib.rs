@@ -5,8 +5,8 @@
 
 mod admin;
 pub mod cli;
-mod properties;
 mod recovery;
+mod serve;
 mod tools;
 
 /// The abbreviated commit that this program was built from, or `unknown`.

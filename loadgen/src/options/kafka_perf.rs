@@ -1,6 +1,6 @@
 //! The arguments of Kafka's performance tools, as flags of ours.
 
-use crate::options::omb::property_flags;
+use crate::options::omb::{file_flags, property_flags};
 use std::path::PathBuf;
 
 /// `loadgen kafka-perf`.
@@ -102,13 +102,15 @@ impl Connected {
         let mut flags = Vec::new();
         if let Some(path) = &self.command_config {
             let shown = path.display();
-            let text =
-                std::fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
+            let bytes = std::fs::read(path).map_err(|error| format!("{shown}: {error}"))?;
             flags.push(format!("--command-config={shown}"));
-            // What is secret there was read with the file.
-            flags.extend(property_flags(&text, true).map_err(|why| format!("{shown}: {why}"))?);
+            flags.extend(file_flags(&bytes).map_err(|why| format!("{shown}: {why}"))?);
         }
-        flags.extend(property_flags(&self.command_property.join("\n"), false)?);
+        let pairs = self.command_property.iter().map(|text| {
+            let (name, value) = text.split_once('=').unwrap_or((text, ""));
+            (name.trim().to_owned(), value.trim().to_owned())
+        });
+        flags.extend(property_flags(pairs.collect())?);
         flags.extend(self.bootstrap_server.iter().map(|at| format!("--bootstrap-server={at}")));
         match flags.iter().any(|flag| flag.starts_with("--bootstrap-server=")) {
             true => Ok(flags),

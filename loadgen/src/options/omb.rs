@@ -2,7 +2,9 @@
 //! refused with the flag to use, and what differs a little is told.
 
 use crate::redaction::property_name;
+use client::{is_security_setting, parse_client_file};
 use model::text::redacted;
+use properties::{Entry, resolve_placeholders};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -175,12 +177,13 @@ pub(crate) fn driver(text: &str) -> Result<Read, String> {
             "driverClass" => return Err(format!("driverClass {value}: only Kafka's is read")),
             "replicationFactor" => read.flags.push(format!("--replication-factor={value}")),
             "topicConfig" => {
-                let settings =
-                    lines_of(&value).map(|(name, value)| format!("--topic-config={name}={value}"));
+                let settings = pairs_of(properties::parse(&value)?)?
+                    .into_iter()
+                    .map(|(name, value)| format!("--topic-config={name}={value}"));
                 read.flags.extend(settings);
             }
             "commonConfig" | "producerConfig" | "consumerConfig" => {
-                let flags = property_flags(&value, false);
+                let flags = properties::parse(&value).and_then(pairs_of).and_then(property_flags);
                 read.flags.extend(flags.map_err(|why| format!("{name}: {why}"))?);
             }
             other => return Err(unknown_field(other, "leave it out")),
@@ -189,34 +192,38 @@ pub(crate) fn driver(text: &str) -> Result<Read, String> {
     Ok(read)
 }
 
-fn lines_of(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let lines =
-        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines
-        .map(|line| line.split_once('=').unwrap_or((line, "")))
-        .map(|(name, value)| (name.trim(), value.trim()))
+/// Resolves the placeholders of the entries, and keeps their order.
+fn pairs_of(entries: Vec<Entry>) -> Result<Vec<(String, String)>, String> {
+    let mut values =
+        entries.iter().map(|entry| (entry.name.clone(), entry.value.clone())).collect();
+    resolve_placeholders(&mut values)
+        .map_err(|error| format!("{}: {}", property_name(&error.name), error.reason))?;
+    let pairs = entries.iter().filter_map(|entry| values.remove_entry(&entry.name));
+    Ok(pairs.map(|(name, value)| (name, value.trim().to_owned())).collect())
 }
 
-/// Kafka's client properties, a line each, as flags. Those of security are of a file of their own, which may have been read.
-pub(crate) fn property_flags(text: &str, security_was_read: bool) -> Result<Vec<String>, String> {
-    let is_read =
-        |name: &str| security_was_read && SECURITY.iter().any(|start| name.starts_with(start));
-    let flags = lines_of(text)
-        .filter(|(name, _)| !is_read(name))
-        .filter_map(|(name, value)| property_flag(name, value).transpose());
-    flags.collect()
+/// The flags for a `--command-config` file. The client reads the file's security settings itself.
+pub(crate) fn file_flags(bytes: &[u8]) -> Result<Vec<String>, String> {
+    let mut pairs = pairs_of(parse_client_file(bytes)?)?;
+    pairs.retain(|(name, _)| !is_security_setting(name));
+    property_flags(pairs)
 }
 
-const SECURITY: [&str; 3] = ["security.", "sasl.", "ssl."];
+/// The flags for Kafka's client properties.
+pub(crate) fn property_flags(pairs: Vec<(String, String)>) -> Result<Vec<String>, String> {
+    pairs.iter().filter_map(|(name, value)| property_flag(name, value).transpose()).collect()
+}
 
 fn property_flag(name: &str, value: &str) -> Result<Option<String>, String> {
     if let Some((_, flag)) = PROPERTIES.iter().find(|(property, _)| *property == name) {
         return Ok(Some(format!("--{flag}={value}")));
     }
     match name {
-        "enable.idempotence" => Ok((value == "true").then(|| "--enable-idempotence".to_owned())),
+        "enable.idempotence" => {
+            Ok(value.eq_ignore_ascii_case("true").then(|| "--enable-idempotence".to_owned()))
+        }
         name if MEANINGLESS.contains(&name) => Ok(None),
-        name if SECURITY.iter().any(|start| name.starts_with(start)) => Err(format!(
+        name if is_security_setting(name) => Err(format!(
             "{}: give it in a file of its own, by --command-config",
             property_name(name)
         )),

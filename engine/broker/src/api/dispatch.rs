@@ -5,9 +5,10 @@ use crate::api::{
     cluster, configs, data, groups, refused, security, shares, streams, topics, transactions,
 };
 use crate::cluster::{forward, forward_configs};
-use crate::network::answer::{AnswerSize, Outcome, respond};
+use crate::network::answer::{AnswerSize, Outcome, read, respond};
 use crate::network::request::{Request, ResponseTo};
 use crate::shard::shard::Shard;
+use metadata::changes::deletion_disabled;
 use std::rc::Rc;
 use wire::{ApiKey, WireError};
 
@@ -37,6 +38,9 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
         ApiKey::IncrementalAlterConfigs if forward::goes_on(&shard, key) => {
             Box::pin(forward_configs::incremental(&shard, &request)).await
         }
+        ApiKey::DeleteTopics if !shard.node.config.deletes_topics => read(&request).map(|topics| {
+            respond(&shard, request.response_to(), &deletion_disabled(&topics, version))
+        }),
         other if forward::goes_on(&shard, other) => {
             Ok(Box::pin(forward::forward(&shard, other, &request)).await)
         }

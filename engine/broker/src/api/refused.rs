@@ -3,6 +3,7 @@
 use crate::api::rooms::Topics;
 use crate::network::answer::{Outcome, read};
 use crate::network::request::Request;
+use access::acl::Operation;
 use metadata::permitted::to_cluster;
 use wire::messages::*;
 use wire::{ApiKey, WireError};
@@ -17,6 +18,10 @@ pub(crate) fn on_cluster(
 ) -> Result<Option<Outcome>, WireError> {
     let Some(operation) = to_cluster(key) else { return Ok(None) };
     let Err(error) = topics.rights(request).cluster(operation) else { return Ok(None) };
+    // An administrator aborts a hanging transaction with this request.
+    if key == ApiKey::WriteTxnMarkers && topics.rights(request).cluster(Operation::Alter).is_ok() {
+        return Ok(None);
+    }
     let (error_code, to) = (error.code(), request.response_to());
     macro_rules! top {
         ($answer:ident) => {

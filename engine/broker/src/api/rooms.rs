@@ -290,6 +290,14 @@ impl Groups<'_> {
         self.0.image()
     }
 
+    /// Checks that the cluster and this broker both enable the feature of a group protocol.
+    pub(crate) fn check_protocol(self, feature: &str) -> Result<(), ErrorCode> {
+        match self.0.node.config.disabled_features.contains(&feature) {
+            true => Err(ErrorCode::UnsupportedVersion),
+            false => self.0.image().check_feature(feature),
+        }
+    }
+
     /// The partition that a group lives in.
     pub(crate) async fn partition_for(self, group: &str) -> Result<TopicPartition, ErrorCode> {
         partition_for_group(self.0, group).await

@@ -5,6 +5,7 @@ use crate::found::Owner;
 use crate::machine::CONTROLLER_THREAD;
 use crate::network::listeners::Endpoint;
 use crate::observe::logging::{info, line, warning_of};
+use metadata::secured::Secured;
 use quorum::{Handle, Settings};
 use runtime::socket::Listener;
 use runtime::threads::{RunningThread, Threads};
@@ -36,7 +37,8 @@ fn settings(
         listener: here.listener.name.clone(),
         host: at.host,
         port: at.port,
-        servers: here.servers.clone(),
+        // Existing topics must never join a cluster that does not know them.
+        servers: if owner.brings { Vec::new() } else { here.servers.clone() },
         ids: here.ids.clone(),
         joins: here.joins,
         new_cluster_id,
@@ -49,6 +51,12 @@ fn settings(
         door: here.door.clone(),
         to_controllers: Arc::clone(&here.to_controllers),
         guard: config.guard.clone(),
+        initial_users: match owner.has_initial_users {
+            true => Secured::default(),
+            false => config.initial_users.clone(),
+        },
+        listener_users: here.listener_users.clone(),
+        deletes_topics: config.deletes_topics,
         defaults: quorum::Defaults {
             partitions: config.num_partitions,
             replication_factor: here.replication_factor,

@@ -2,7 +2,7 @@
 
 use crate::shard::shard::Shard;
 use client::{Connection, Security, Settings, within};
-use model::LeaderEpoch;
+use model::{ErrorCode, LeaderEpoch};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -171,6 +171,9 @@ async fn describe(
     let told: DescribeClusterResponse = connection.ask(&asked).await?;
     if told.error_code != 0 {
         let why = told.error_message.unwrap_or_default();
+        if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Err(format!("{server} rejects this broker: {why}"));
+        }
         return Err(format!(
             "{server} is no controller: {why}; name a listener of controller.listener.names in \
              controller.quorum.bootstrap.servers"

@@ -5,6 +5,7 @@ use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
 use crate::cluster::seen::{self, Due, Seen};
 use crate::copying::committed;
+use crate::metadata::broker_settings;
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
 use client::{Connection, Fetcher, fetch_snapshot};
@@ -206,7 +207,7 @@ impl Observer {
         let (set, before) = (&node.config.set, self.shard.image());
         let last = self.log.applied() - 1;
         let (image, unknown) = MetadataImage::of_cluster(cluster, last, node.id(), set, &before);
-        for text in unknown {
+        for text in unknown.into_iter().chain(broker_settings::unapplied(&image)) {
             if self.told.insert(text.clone()) {
                 warning!("a setting is not taken as it is: {text}");
             }

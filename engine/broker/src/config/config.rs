@@ -1,10 +1,12 @@
 //! What a run is given: every setting, read and checked together.
 
-use crate::config::roles::check_addresses;
-pub use crate::config::roles::{ControllerHere, InternalTopic, MemberOf};
-use crate::config::settings::Values;
-pub use crate::config::settings::{Kind, SETTINGS, Setting, of_listener};
-pub use crate::network::listeners::PLAINTEXT;
+use crate::config::initial_users::{self, INITIAL_USERS};
+use crate::config::limits::{FetchSettings, ListenerLimits};
+use crate::config::roles::{ControllerHere, MemberOf, TO_BROKERS, check_addresses};
+use crate::config::settings::Setting;
+use crate::config::sources::Sources;
+use crate::config::standalone::STANDALONE;
+use crate::config::values::Values;
 use crate::network::listeners::{self, ListenerSetting};
 use access::guard::Guard;
 use client::CommandConfig;
@@ -12,10 +14,12 @@ use coordinator::{
     Assignor, ConsumerGroupConfig, CoordinatorConfig, MigrationPolicy, ShareGroupConfig,
     StreamsGroupConfig, TransactionConfig,
 };
+use metadata::features::{CONSUMER_GROUPS, STREAMS_GROUPS};
+use metadata::secured::Secured;
 use model::BrokerId;
 use runtime::io_backend::IoChoice;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -57,6 +61,10 @@ pub struct ShadowOf {
     pub servers: String,
     /// How it is reached.
     pub security: Arc<client::Security>,
+    /// The controllers from which SCRAM users are copied.
+    pub controllers: Vec<String>,
+    /// The TLS and SASL settings for those controllers.
+    pub controller_security: Arc<client::Security>,
 }
 
 /// The topics that may be dead letter queues.
@@ -90,12 +98,24 @@ pub struct Config {
     pub auto_create_topics: bool,
     pub dead_letters: DeadLetterTopics,
     pub message_max_bytes: u32,
-    pub segment_bytes: u32,
     pub request_bytes_max: u32,
     pub connections_max: usize,
     pub connections_per_ip_max: usize,
     pub connections_per_s_max: usize,
-    pub connections_idle_max: Duration,
+    pub per_ip_overrides: BTreeMap<IpAddr, usize>,
+    /// The limits of each of `listeners`.
+    pub listener_limits: Vec<ListenerLimits>,
+    pub fetch: FetchSettings,
+    pub deletes_topics: bool,
+    pub compacts: bool,
+    pub controlled_shutdown: bool,
+    pub described_partitions_max: i32,
+    /// The features of the group protocols that `group.coordinator.rebalance.protocols` omits.
+    pub disabled_features: Vec<&'static str>,
+    /// The SCRAM users with which a new cluster or standalone broker starts.
+    pub initial_users: Secured,
+    /// The lines that the broker logs about its configuration once it starts.
+    pub warnings: Vec<String>,
     pub queued_request_bytes_max: usize,
     pub queued_answer_bytes_max: usize,
     pub groups: CoordinatorConfig,
@@ -150,26 +170,63 @@ impl Config {
     /// Builds the settings from names and values; a later value wins.
     ///
     /// # Errors
-    /// An unknown name or a value out of range; the text says which and what is allowed.
-    ///
-    /// Long: one line for each field.
+    /// As `read`.
     pub fn from_pairs(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
-        let values = Values::read(pairs)?;
+        let mut sources = Sources::default();
+        pairs.into_iter().for_each(|(name, value)| sources.set(&name, &value));
+        Self::read(&sources)
+    }
+
+    /// Builds the configuration of one start.
+    ///
+    /// # Errors
+    /// One line that names the file, the setting and the remedy, and contains no secret.
+    pub fn read(sources: &Sources) -> Result<Self, String> {
+        let mut values = Values::read(&sources.entries)?;
+        values.drop_stray_listener_settings();
+        if values.flag(STANDALONE) {
+            values = values.without_roles();
+        }
+        let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
+        Self::clustered_or_standalone(&values).map_err(|why| file + &values.redact(&why))
+    }
+
+    /// Earlier releases ran the file of a single combined node as a standalone broker. Where that
+    /// file cannot work as a cluster, it keeps running that way.
+    fn clustered_or_standalone(values: &Values) -> Result<Self, String> {
+        let cause = match (values.cluster_obstacle(), Self::of(values)) {
+            (Some(cause), _) if values.may_stay_standalone() => cause,
+            (_, Err(cause)) if values.may_stay_standalone() && values.has_data() => cause,
+            (_, result) => return result,
+        };
+        let values = values.clone().without_roles();
+        values.warn(format!(
+            "This node runs as a standalone broker, which no other node can join: {cause}."
+        ));
+        Self::of(&values).map_err(|why| if why == cause { why } else { format!("{cause}; {why}") })
+    }
+
+    /// Long: one line for each field.
+    fn of(values: &Values) -> Result<Self, String> {
         let (get, number) = (|name| values.text(name), |name| values.number(name));
         let roles = values.roles()?;
         let data_dirs = values.data_dirs()?;
-        let mut listeners = listeners::read(
-            get("listeners"),
-            get("advertised.listeners"),
-            &values.protocols(roles),
-        )?;
-        let controller = values.controller(roles, &mut listeners, &data_dirs[0])?;
-        let config = Self {
+        if !roles.is_clustered() {
+            values.check_standalone()?;
+        }
+        let (listeners, controller_listener) = values.listeners(roles)?;
+        let controller = controller_listener.map(|one| values.controller(one, &data_dirs[0]));
+        let controller = controller.transpose()?;
+        let mut config = Self {
             data_dirs,
             journal_bytes: values.journal_bytes()?,
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
             move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
-            doors: values.doors(&listeners)?,
+            doors: listeners.iter().map(|one| values.door(one)).collect::<Result<_, _>>()?,
+            listener_limits: listeners
+                .iter()
+                .map(|one| values.listener_limits(&one.name))
+                .collect(),
             guard: values.guard()?.map(Arc::new),
             listeners,
             metrics_listen: values.metrics_listen()?,
@@ -179,12 +236,19 @@ impl Config {
                 && get("weir.shadow.of").is_empty(),
             dead_letters: values.dead_letters(),
             message_max_bytes: number("message.max.bytes") as u32,
-            segment_bytes: number("log.segment.bytes") as u32,
             request_bytes_max: number("socket.request.max.bytes") as u32,
             connections_max: number("max.connections") as usize,
             connections_per_ip_max: number("max.connections.per.ip") as usize,
             connections_per_s_max: number("max.connection.creation.rate") as usize,
-            connections_idle_max: Duration::from_millis(number("connections.max.idle.ms") as u64),
+            per_ip_overrides: values.per_ip_overrides()?,
+            fetch: values.fetch_settings(),
+            deletes_topics: values.flag("delete.topic.enable"),
+            compacts: values.flag("log.cleaner.enable"),
+            controlled_shutdown: values.flag("controlled.shutdown.enable"),
+            described_partitions_max: number("max.request.partition.size.limit") as i32,
+            disabled_features: values.disabled_features()?,
+            initial_users: initial_users::parse(get(INITIAL_USERS))?,
+            warnings: Vec::new(),
             queued_request_bytes_max: number("queued.max.request.bytes") as usize,
             queued_answer_bytes_max: number("weir.queued.max.answer.bytes") as usize,
             groups: values.groups()?,
@@ -223,7 +287,20 @@ impl Config {
             (config.shards_as_brokers, "weir.shards.as.brokers"),
         ];
         let member = values.member(roles, &config.listeners, &others)?;
-        Ok(Self { member, set: values.0, ..config })
+        match (&member, &config.controller) {
+            // Replication cannot start until the brokers' own user exists.
+            (Some(member), Some(here)) if !here.is_sole => {
+                for listener in config.listeners.iter().filter(|one| one.name == member.listener) {
+                    values.add_own_scram_user(listener, TO_BROKERS, &mut config.initial_users)?;
+                }
+            }
+            (Some(_), None) if !get(INITIAL_USERS).is_empty() => {
+                values.warn(format!("{INITIAL_USERS} takes effect only on controllers."));
+            }
+            _ => {}
+        }
+        let warnings = values.warnings.borrow().clone();
+        Ok(Self { member, set: values.set.clone(), warnings, ..config })
     }
 
     /// A setting's value as text, and whether it was set rather than default.
@@ -244,19 +321,47 @@ impl Values {
     }
 
     fn shadow(&self) -> Result<Option<ShadowOf>, String> {
-        let (servers, file) = (self.text("weir.shadow.of"), "weir.shadow.command.config");
+        let servers = self.text("weir.shadow.of");
+        let (file, controllers) = ("weir.shadow.command.config", "weir.shadow.controllers");
+        let controller_file = "weir.shadow.controller.command.config";
         if servers.is_empty() {
-            return match self.text(file) {
-                "" => Ok(None),
-                _ => Err(format!("{file} is for weir.shadow.of, which is not set")),
+            let mut names = [file, controllers, controller_file].into_iter();
+            return match names.find(|name| !self.text(name).is_empty()) {
+                None => Ok(None),
+                Some(name) => Err(format!("{name} is for weir.shadow.of, which is not set")),
             };
         }
         check_addresses("weir.shadow.of", servers)?;
-        let security = match self.text(file) {
-            "" => Arc::default(),
-            path => CommandConfig::from_str(path).map_err(|why| format!("{file}: {why}"))?.security,
+        self.list(controllers).iter().try_for_each(|one| check_addresses(controllers, one))?;
+        let read = |name, default| match self.text(name) {
+            "" => Ok::<_, String>(default),
+            path => {
+                let read = CommandConfig::from_str(path).map_err(|why| format!("{name}: {why}"))?;
+                if !read.unused.is_empty() {
+                    self.warn(format!("{path}: The shadow ignores {}.", read.unused.join(", ")));
+                }
+                Ok(read.security)
+            }
         };
-        Ok(Some(ShadowOf { servers: servers.to_owned(), security }))
+        let security = read(file, Arc::default())?;
+        Ok(Some(ShadowOf {
+            servers: servers.to_owned(),
+            controllers: self.list(controllers).into_iter().map(str::to_owned).collect(),
+            controller_security: read(controller_file, Arc::clone(&security))?,
+            security,
+        }))
+    }
+
+    fn disabled_features(&self) -> Result<Vec<&'static str>, String> {
+        let name = "group.coordinator.rebalance.protocols";
+        let enabled: Vec<String> = self.list(name).iter().map(|one| one.to_lowercase()).collect();
+        let known = ["classic", "consumer", "share", "streams"];
+        if !enabled.iter().all(|one| known.contains(&one.as_str())) {
+            return Err(format!("{name}: expected a list of {}", known.join(", ")));
+        }
+        let optional = [("consumer", CONSUMER_GROUPS), ("streams", STREAMS_GROUPS)].into_iter();
+        let omitted = optional.filter(|(protocol, _)| !enabled.iter().any(|one| one == protocol));
+        Ok(omitted.map(|(_, feature)| feature).collect())
     }
 
     fn io(&self) -> Result<IoChoice, String> {
@@ -285,7 +390,8 @@ impl Values {
 
     fn data_dirs(&self) -> Result<Vec<PathBuf>, String> {
         let dirs = self.text("log.dirs");
-        let found: Vec<PathBuf> = dirs.split(',').map(|dir| PathBuf::from(dir.trim())).collect();
+        let found: Vec<PathBuf> =
+            dirs.trim_end_matches(',').split(',').map(|dir| PathBuf::from(dir.trim())).collect();
         let repeats = |dir| found.iter().filter(|other| *other == dir).count() > 1;
         if found.iter().any(|dir| dir.as_os_str().is_empty() || repeats(dir)) {
             return Err(format!(
@@ -342,7 +448,12 @@ impl Values {
             "group.consumer.heartbeat.interval.ms",
         )?;
         let of_names = "group.consumer.assignors";
-        let names: Vec<&str> = self.text(of_names).split(',').map(str::trim).collect();
+        let short = |name: &str| {
+            let name =
+                name.trim().trim_start_matches("org.apache.kafka.coordinator.group.assignor.");
+            name.trim_end_matches("Assignor").to_ascii_lowercase()
+        };
+        let names: Vec<String> = self.text(of_names).split(',').map(short).collect();
         let known: Vec<&str> = Assignor::ALL.iter().map(|assignor| assignor.name()).collect();
         let assignors = names.iter().map(|name| Assignor::named(name)).collect::<Option<Vec<_>>>();
         let policy = self.text("group.consumer.migration.policy");
@@ -411,46 +522,6 @@ impl Values {
     }
 }
 
-/// Reads a TOML file into names and values; tables join with dots, as `log.dirs = "d"` does.
-///
-/// # Errors
-/// Malformed TOML, or a value that is not a string, number or boolean.
-pub fn pairs_of_toml(text: &str) -> Result<Vec<(String, String)>, String> {
-    fn walk(
-        prefix: &str,
-        value: &toml::Value,
-        out: &mut Vec<(String, String)>,
-    ) -> Result<(), String> {
-        let text = match value {
-            toml::Value::Table(table) => {
-                for (key, value) in table {
-                    let name =
-                        if prefix.is_empty() { key.clone() } else { format!("{prefix}.{key}") };
-                    walk(&name, value, out)?;
-                }
-                return Ok(());
-            }
-            toml::Value::String(text) => text.clone(),
-            toml::Value::Integer(number) => number.to_string(),
-            toml::Value::Boolean(flag) => flag.to_string(),
-            toml::Value::Float(number) => number.to_string(),
-            other => {
-                let kind = other.type_str();
-                return Err(format!(
-                    "{prefix}: a value of the type {kind} is not expected here, but one of a string, \
-                                    number or boolean"
-                ));
-            }
-        };
-        out.push((prefix.to_owned(), text));
-        Ok(())
-    }
-    let table: toml::Table = text.parse().map_err(|error| format!("{error}"))?;
-    let mut pairs = Vec::new();
-    walk("", &toml::Value::Table(table), &mut pairs)?;
-    Ok(pairs)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -484,7 +555,6 @@ mod tests {
             ("weir.durability", "ram", "memory"),
             ("group.min.session.timeout.ms", "1800001", "group.max.session.timeout.ms"),
             ("compression.type", "brotli", "zstd"),
-            ("no.such.thing", "1", "unknown setting"),
             ("weir.metrics.listen", "127.0.0.1:9092", "where PLAINTEXT listens"),
         ] {
             let error = config(&[(name, value)]).unwrap_err();
@@ -542,22 +612,5 @@ mod tests {
         assert_eq!(here.servers, ["a:9093", "b:9093", "[::1]:9093"]);
         let only = config(&[("process.roles", "controller"), voters, listeners]).unwrap();
         assert!(only.member.is_none() && only.controller.is_some());
-    }
-
-    #[test]
-    fn a_name_that_is_nearly_right_is_told() {
-        let said = |name: &str| config(&[(name, "1")]).unwrap_err();
-        assert!(said("log.segment.byte").contains("is it log.segment.bytes?"));
-        assert!(said("log.retention.hour").contains("log.retention.ms"));
-        assert!(!said("zookeeper.connect").contains("is it"));
-    }
-
-    #[test]
-    fn toml_has_the_same_names() {
-        let pairs =
-            pairs_of_toml("node.id = 7\n[log]\ndirs = \"d\"\nsegment.bytes = 1048576\n").unwrap();
-        let config = Config::from_pairs(pairs).unwrap();
-        assert_eq!((config.node_id, config.data_dirs), (BrokerId(7), vec![PathBuf::from("d")]));
-        assert!(pairs_of_toml("a = [1]").unwrap_err().contains("type array"));
     }
 }

@@ -1,105 +1,273 @@
-//! How each listener lets clients in, and how this node is let in elsewhere, by its settings.
+//! The TLS and SASL settings of each listener, this node's own credentials, and the authorizer.
 
-use crate::config::settings::{OF_LISTENER, SETTINGS, Values};
-use crate::network::listeners::{ListenerSetting, protocol_map};
+use crate::config::initial_users;
+use crate::config::settings::SETTINGS;
+use crate::config::values::{OF_LISTENER, Values, split_listener};
+use crate::network::listeners::{ListenerSetting, listener_name, protocol_map};
 use crate::observe::logging::warning;
 use access::guard::Guard;
-use client::Security;
+use access::jaas::Login;
+use access::scram::Hash;
+use client::{Security, jaas_section};
+use metadata::secured::Secured;
+use properties::JAAS_FILE;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use transport::Protocol;
 use transport::door::Door;
+use transport::tls::certificate_warnings;
 
-/// The authorizer that there is, without its package.
-const AUTHORIZER: &str = "StandardAuthorizer";
+const JAAS: &str = "sasl.jaas.config";
+const MAP: &str = "listener.security.protocol.map";
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const MECHANISMS: [&str; 5] = ["plain", "scram-sha-256", "scram-sha-512", "gssapi", "oauthbearer"];
+/// Kafka's authorizers. They all evaluate ACLs in the same way.
+const AUTHORIZERS: [&str; 3] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+
+/// Whether a setting can differ between listeners.
+fn is_per_listener(name: &str) -> bool {
+    let has_prefix = ["ssl.", "sasl.", "connection"].iter().any(|prefix| name.starts_with(prefix));
+    (has_prefix && !name.starts_with("sasl.mechanism."))
+        || ["max.connections", "max.connection.creation.rate"].contains(&name)
+}
 
 impl Values {
-    /// The properties that hold for a listener: its own count more than those of all.
+    /// The settings in force on a listener, without their listener prefix.
     fn of_listener(&self, listener: &str) -> BTreeMap<String, String> {
-        let is_meant =
-            |name: &str| ["ssl.", "sasl.", "connection"].iter().any(|of| name.starts_with(of));
-        let of_all = SETTINGS.iter().filter(|setting| is_meant(setting.name));
-        let mut found: BTreeMap<String, String> = of_all
-            .map(|setting| (setting.name.to_owned(), self.text(setting.name).to_owned()))
-            .collect();
+        let names =
+            SETTINGS.iter().map(|setting| setting.name).filter(|name| is_per_listener(name));
+        let general = names.map(|name| (name.to_owned(), self.text(name).to_owned()));
         let prefix = format!("{OF_LISTENER}{}.", listener.to_ascii_lowercase());
-        for (name, value) in self.0.range(prefix.clone()..) {
-            let Some(of) = name.strip_prefix(&prefix) else { break };
-            found.insert(of.to_owned(), value.clone());
+        let own = self.set.iter().filter_map(|(name, value)| {
+            Some((name.strip_prefix(&prefix)?.to_owned(), value.clone()))
+        });
+        general.chain(own).collect()
+    }
+
+    /// Removes each `listener.name.*` setting that no listener would read, with a warning.
+    pub(super) fn drop_stray_listener_settings(&mut self) {
+        let mapped = self.list(MAP).into_iter().filter_map(|pair| Some(pair.split_once(':')?.0));
+        let listening = self.list("listeners").into_iter().map(listener_name);
+        let names = mapped.chain(listening).chain(self.list("controller.listener.names"));
+        let names: Vec<String> = names.map(|name| name.trim().to_ascii_lowercase()).collect();
+        let is_listener = |scope: &str| names.iter().any(|name| name == scope);
+        for name in self.set.keys().cloned().collect::<Vec<_>>() {
+            let Some((scope, base)) = split_listener(&name) else { continue };
+            let cause = match scope.rsplit_once('.') {
+                _ if !is_per_listener(base) => format!("{base} cannot be set per listener"),
+                _ if is_listener(scope) => continue,
+                Some((listener, word)) if is_listener(listener) && MECHANISMS.contains(&word) => {
+                    if [JAAS, "connections.max.reauth.ms"].contains(&base) {
+                        continue;
+                    }
+                    format!("{base} cannot be set per SASL mechanism")
+                }
+                _ => format!("{scope} is neither a listener nor a listener with a SASL mechanism"),
+            };
+            self.warn(format!("{name} has no effect, because {cause}."));
+            self.set.remove(&name);
         }
-        found
     }
 
-    /// How a listener lets clients in.
-    ///
-    /// # Errors
-    /// The setting that is missing or wrong.
-    pub(crate) fn door(&self, listener: &ListenerSetting) -> Result<Door, String> {
-        let ListenerSetting { name, protocol, .. } = listener;
-        let tell = |why: &str| {
-            warning!("a new certificate is not taken up, the last one goes on: {why}");
+    /// The security protocol of each listener name. An unmapped controller listener is PLAINTEXT
+    /// only if nothing suggests that it should be secure.
+    pub(super) fn protocols(
+        &self,
+        is_clustered: bool,
+    ) -> Result<BTreeMap<String, Protocol>, String> {
+        let mut map = protocol_map(self.text(MAP))?;
+        let controllers = self.list("controller.listener.names");
+        let names =
+            self.list("listeners").into_iter().map(listener_name).chain(controllers.clone());
+        let mut protocols = names.filter_map(|name| map.get(&name.to_ascii_uppercase()));
+        let is_secured = protocols.any(|protocol| *protocol != Protocol::Plaintext)
+            || !["", "GSSAPI"].contains(&self.text("sasl.mechanism.controller.protocol"));
+        for name in controllers.iter().filter(|_| is_clustered).map(|one| one.to_ascii_uppercase())
+        {
+            let secures_it = |(scope, base): (&str, &str)| {
+                scope.split('.').next().is_some_and(|scope| scope.eq_ignore_ascii_case(&name))
+                    && (base.starts_with("ssl.") || base.starts_with("sasl."))
+            };
+            let has_security =
+                self.set.keys().filter_map(|key| split_listener(key)).any(secures_it);
+            if !map.contains_key(&name) && (is_secured || has_security) {
+                return Err(format!(
+                    "{MAP} has no protocol for the controller listener {name}; add {name}:SSL, \
+                     {name}:SASL_SSL or, to leave it unauthenticated, {name}:PLAINTEXT"
+                ));
+            }
+            map.entry(name).or_default();
+        }
+        Ok(map)
+    }
+
+    /// The JAAS entries of a mechanism on a listener, by Kafka's order of precedence.
+    fn jaas_entries(&self, listener: &str, mechanism: &str) -> Result<Vec<Login>, String> {
+        let (listener, mechanism) = (listener.to_ascii_lowercase(), mechanism.to_ascii_lowercase());
+        let scope = format!("{OF_LISTENER}{listener}.{mechanism}.");
+        let inline = |prefix: &str| {
+            let text = self.set.get(&format!("{prefix}{JAAS}")).filter(|text| !text.is_empty())?;
+            Some(Login::read(text).map(|entry| vec![entry]).map_err(|why| format!("{prefix}{why}")))
         };
-        Door::new(*protocol, &self.of_listener(name), tell)
-            .map_err(|why| format!("listener {name}, which speaks {}: {why}", protocol.name()))
+        let sections = [&format!("{listener}.KafkaServer"), "KafkaServer"];
+        // Kafka ignores the setting without a prefix. Here it counts only if it is the sole source
+        // for this mechanism, which is never the case in a configuration that starts Kafka.
+        let suffix = format!(".{mechanism}.{JAAS}");
+        let is_sole_source = !self.set.keys().any(|name| name.ends_with(&suffix));
+        let entries = inline(&scope)
+            .or_else(|| jaas_section(&self.set, &sections).transpose())
+            .or_else(|| inline(&format!("{OF_LISTENER}{listener}.")))
+            .or_else(|| inline("").filter(|_| is_sole_source))
+            .unwrap_or(Ok(Vec::new()))?;
+        let is_custom = |Login { module, .. }: &Login| {
+            module.contains('.')
+                && !module.starts_with("org.apache.kafka.common.security.")
+                && !module.ends_with(".Krb5LoginModule")
+        };
+        if entries.iter().any(is_custom) {
+            return Err(format!(
+                "{scope}{JAAS}: custom login modules are not supported; use {PLAIN_MODULE} or \
+                 Kafka's ScramLoginModule"
+            ));
+        }
+        Ok(entries)
     }
 
-    /// The same of each.
-    ///
-    /// # Errors
-    /// As `door`.
-    pub(crate) fn doors(&self, listeners: &[ListenerSetting]) -> Result<Vec<Door>, String> {
-        listeners.iter().map(|listener| self.door(listener)).collect()
+    /// Builds the server side of a listener.
+    pub(super) fn door(&self, listener: &ListenerSetting) -> Result<Door, String> {
+        let ListenerSetting { name, protocol, .. } = listener;
+        let mut settings = self.of_listener(name);
+        settings.remove(JAAS);
+        if protocol.has_sasl() {
+            // Only the listener's own setting requests client certificates here (KIP-684).
+            if self.on_listener(name, "ssl.client.auth").is_none()
+                && settings.remove("ssl.client.auth").is_some_and(|value| value != "none")
+                && protocol.has_tls()
+            {
+                self.warn(format!(
+                    "ssl.client.auth does not apply to the SASL_SSL listener {name}. To require \
+                     certificates there, set {OF_LISTENER}{}.ssl.client.auth.",
+                    name.to_ascii_lowercase()
+                ));
+            }
+            for mechanism in settings["sasl.enabled.mechanisms"].clone().split(',').map(str::trim) {
+                let entries = self.jaas_entries(name, mechanism)?;
+                if mechanism.eq_ignore_ascii_case("PLAIN") && !entries.is_empty() {
+                    settings.insert(format!("plain.{JAAS}"), plain_users(entries).to_setting());
+                }
+            }
+        }
+        let on_reload_error = |why: &str| {
+            warning!("The changed keystore is unusable, so the previous one stays in use: {why}");
+        };
+        let door = Door::new(*protocol, &settings, on_reload_error)
+            .map_err(|why| format!("listener {name} ({}): {why}", protocol.name()))?;
+        if protocol.has_tls() {
+            certificate_warnings(&settings).into_iter().for_each(|text| self.warn(text));
+        }
+        Ok(door)
     }
 
-    /// What a listener speaks that other nodes have.
-    pub(crate) fn protocol_of(&self, listener: &str) -> Result<Protocol, String> {
-        let map = protocol_map(self.text("listener.security.protocol.map"))?;
-        Ok(map.get(listener).copied().unwrap_or_default())
+    /// The JAAS entry with which this node authenticates to the same listener of other nodes.
+    fn own_login(&self, listener: &str, mechanism: &str) -> Result<Login, String> {
+        let entries = self.jaas_entries(listener, mechanism)?;
+        entries.into_iter().find(|entry| entry.options.contains_key("username")).ok_or_else(|| {
+            let scope = format!("{listener}.{mechanism}").to_ascii_lowercase();
+            format!(
+                "this node has no credentials for the listener {listener} of other nodes; set \
+                 username and password in {OF_LISTENER}{scope}.{JAAS}, or in the KafkaServer \
+                 section of {JAAS_FILE}"
+            )
+        })
     }
 
-    /// How this node is let in at the listeners of this name that other nodes have; `by` is the setting of its mechanism.
-    ///
-    /// # Errors
-    /// The setting that is missing or wrong.
-    pub(crate) fn way_in(
+    /// Adds this node's own user to `users`, if it authenticates by SCRAM and is not there yet.
+    pub(super) fn add_own_scram_user(
+        &self,
+        listener: &ListenerSetting,
+        mechanism_setting: &str,
+        users: &mut Secured,
+    ) -> Result<(), String> {
+        let mechanism = self.text(mechanism_setting);
+        let hash = Hash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
+        let Some(hash) = hash.filter(|_| listener.protocol.has_sasl()) else { return Ok(()) };
+        let login = self.own_login(&listener.name, mechanism)?;
+        let (name, password) = (login.option("username")?, login.option("password")?);
+        if users.credential(hash, &name).is_none() {
+            users.set_credential(hash, &name, initial_users::credential(hash, &password));
+        }
+        Ok(())
+    }
+
+    /// Builds the client side of connections to the listener of this name on other nodes.
+    pub(super) fn client_security(
         &self,
         listener: &str,
         protocol: Protocol,
-        by: &str,
+        mechanism_setting: &str,
     ) -> Result<Arc<Security>, String> {
-        let mut properties = self.of_listener(listener);
-        properties.insert("security.protocol".to_owned(), protocol.name().to_owned());
+        let mut settings = self.of_listener(listener);
+        settings.insert("security.protocol".to_owned(), protocol.name().to_owned());
         if protocol.has_sasl() {
-            let mechanism = self.text(by);
+            let mechanism = self.text(mechanism_setting);
             if mechanism.is_empty() {
                 return Err(format!(
-                    "{by} is not set: how does this node log in at the listener {listener} of others?"
+                    "the listener {listener} uses SASL between nodes; set {mechanism_setting} to \
+                     PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
                 ));
             }
-            let own = format!("{}.sasl.jaas.config", mechanism.to_lowercase());
-            if let Some(line) = properties.get(&own).cloned() {
-                properties.insert("sasl.jaas.config".to_owned(), line);
-            }
-            properties.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
+            let login = match mechanism {
+                "OAUTHBEARER" => self.jaas_entries(listener, mechanism)?.pop(),
+                _ => Some(self.own_login(listener, mechanism)?),
+            };
+            settings.extend(login.map(|login| (JAAS.to_owned(), login.to_setting())));
+            settings.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
         }
-        let security = Security::of(&properties);
-        let named = |why| format!("how this node reaches the listener {listener} of others: {why}");
-        security.map(Arc::new).map_err(named)
+        let failed = |why| format!("connections to the listener {listener} of other nodes: {why}");
+        Security::of(&settings).map(Arc::new).map_err(failed)
     }
 
-    /// Whose rights are looked at, if any are.
-    ///
-    /// # Errors
-    /// Another authorizer is asked for, or a super user is no principal.
-    pub(crate) fn guard(&self) -> Result<Option<Guard>, String> {
-        let class = self.text("authorizer.class.name");
+    /// The authorizer, if one is configured.
+    pub(super) fn guard(&self) -> Result<Option<Guard>, String> {
+        let (class, super_users) = (self.text("authorizer.class.name"), self.text("super.users"));
+        let allows_by_default = "allow.everyone.if.no.acl.found";
         if class.is_empty() {
+            let denies = self.set.contains_key(allows_by_default) && !self.flag(allows_by_default);
+            if denies || !super_users.is_empty() {
+                self.warn(format!(
+                    "super.users and {allows_by_default} have no effect without \
+                     authorizer.class.name: every client may perform every operation."
+                ));
+            }
             return Ok(None);
         }
-        if class.rsplit('.').next() != Some(AUTHORIZER) {
-            return Err(format!("authorizer.class.name={class}: only {AUTHORIZER} is there"));
+        if !AUTHORIZERS.iter().any(|one| *one == class || one.rsplit('.').next() == Some(class)) {
+            return Err(format!(
+                "authorizer.class.name={class}: custom authorizers are not supported; use \
+                 StandardAuthorizer"
+            ));
         }
-        let allows_unless_told = self.flag("allow.everyone.if.no.acl.found");
-        Guard::new(self.text("super.users"), allows_unless_told).map(Some)
+        let guard = Guard::new(super_users, self.flag(allows_by_default))?;
+        for user in &guard.super_users {
+            if user.strip_prefix("User:").is_none_or(|name| name.contains("User:")) {
+                self.warn(format!(
+                    "super.users: {user} matches no client. Write User:NAME, and separate \
+                     principals with semicolons."
+                ));
+            }
+        }
+        Ok(Some(guard))
     }
+}
+
+/// Merges the entries of the PLAIN module. The first entry that names a user wins, as in Kafka.
+fn plain_users(entries: Vec<Login>) -> Login {
+    // A module without a package is a short form that earlier releases accepted.
+    let is_plain = |entry: &Login| entry.module == PLAIN_MODULE || !entry.module.contains('.');
+    let options = entries.into_iter().rev().filter(is_plain).flat_map(|entry| entry.options);
+    Login { module: PLAIN_MODULE.to_owned(), options: options.collect() }
 }

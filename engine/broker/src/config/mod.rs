@@ -1,9 +1,25 @@
 //! The broker's configuration.
+//!
+//! `sources` collects entries from files, flags and overrides. `values` classifies and validates
+//! each entry, whatever its source. `config` checks them together and builds the typed `Config`.
 
 #[allow(clippy::module_inception)]
 mod config;
+mod initial_users;
+pub mod kafka_settings;
+mod limits;
 mod listener_security;
 mod roles;
 mod settings;
+mod sources;
+mod standalone;
+#[cfg(test)]
+mod tests;
+mod values;
 
-pub use config::*;
+pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
+pub use limits::{FetchSettings, ListenerLimits};
+pub use roles::{ControllerHere, InternalTopic, MemberOf};
+pub use settings::{Kind, SETTINGS, Setting};
+pub use sources::Sources;
+pub use values::{is_known, of_listener};

@@ -1,10 +1,12 @@
 //! What a node is in its cluster: `process.roles`, and what belongs to each of them.
 
-use crate::config::settings::Values;
-use crate::network::listeners::{self, ListenerSetting, PLAINTEXT};
+use crate::config::values::Values;
+use crate::network::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
 use client::Security;
+use metadata::secured::Secured;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,6 +56,10 @@ pub struct ControllerHere {
     pub servers: Vec<String>,
     /// Their ids, if they were given.
     pub ids: Option<Vec<i32>>,
+    /// Whether the settings name no controller other than this one.
+    pub is_sole: bool,
+    /// The SCRAM user of the listener, which is the one that the nodes themselves use.
+    pub listener_users: Secured,
     /// Whether it is to vote in a cluster that was there before it.
     pub joins: bool,
     /// Where its log is.
@@ -106,10 +112,12 @@ pub(crate) fn check_addresses(setting: &str, servers: &str) -> Result<(), String
     }
 }
 
-const ROLES: &str = "process.roles";
-const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
-const SERVERS: &str = "controller.quorum.bootstrap.servers";
-const VOTERS: &str = "controller.quorum.voters";
+pub(super) const ROLES: &str = "process.roles";
+pub(super) const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+pub(super) const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
+const CONTROLLER_NAMES: &str = "controller.listener.names";
+pub(super) const SERVERS: &str = "controller.quorum.bootstrap.servers";
+pub(super) const VOTERS: &str = "controller.quorum.voters";
 /// Where a controller listens that has no others, unless told otherwise.
 const ALONE_AT: &str = "127.0.0.1:9093";
 
@@ -118,6 +126,21 @@ const ALONE_AT: &str = "127.0.0.1:9093";
 pub(crate) struct Roles {
     pub(crate) broker: bool,
     pub(crate) controller: bool,
+}
+
+impl Roles {
+    pub(super) fn is_clustered(self) -> bool {
+        self.broker || self.controller
+    }
+}
+
+/// Removes the listener name that Kafka allows in front of a controller's address.
+fn without_scheme(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, rest)| rest).trim()
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// The controllers of a cluster as they are named.
@@ -146,25 +169,81 @@ impl Values {
         }
     }
 
-    /// What is each listener for; of the one for controllers it need not be said.
-    pub(crate) fn protocols(&self, roles: Roles) -> String {
-        let (map, name) =
-            (self.text("listener.security.protocol.map"), self.text("controller.listener.names"));
-        match roles.controller && !map.to_uppercase().contains(&format!("{}:", name.to_uppercase()))
-        {
-            true => format!("{map},{name}:{PLAINTEXT}"),
-            false => map.to_owned(),
+    /// The listener through which nodes reach the controllers. As in Kafka, it is the first one named.
+    pub(super) fn controller_listener_name(&self) -> String {
+        self.list(CONTROLLER_NAMES).first().unwrap_or(&"CONTROLLER").to_ascii_uppercase()
+    }
+
+    /// The listeners for clients, and the controller's listener if this node is a controller.
+    pub(super) fn listeners(
+        &self,
+        roles: Roles,
+    ) -> Result<(Vec<ListenerSetting>, Option<ListenerSetting>), String> {
+        let (own, protocols) =
+            (self.controller_listener_name(), self.protocols(roles.is_clustered())?);
+        let is_served = |entry: &&str| {
+            let is_named = |name: &str| name.eq_ignore_ascii_case(listener_name(entry));
+            let is_reserved = self.set.contains_key(CONTROLLER_NAMES)
+                && self.list(CONTROLLER_NAMES).into_iter().any(is_named);
+            if is_reserved && roles.controller && !is_named(&own) {
+                self.warn(format!("{entry} is not served: a controller has one listener, {own}."));
+            }
+            !is_reserved || (roles.controller && is_named(&own))
+        };
+        let served =
+            |name| self.list(name).into_iter().filter(is_served).collect::<Vec<_>>().join(",");
+        let mut all =
+            listeners::read(&served("listeners"), &served("advertised.listeners"), &protocols)?;
+        let controller = match all.iter().position(|listener| listener.name == own) {
+            _ if !roles.controller => None,
+            Some(place) => Some(all.remove(place)),
+            None if self.named()?.servers.is_empty() && roles.broker => {
+                listeners::read(&format!("{own}://{ALONE_AT}"), "", &protocols)?.pop()
+            }
+            None => {
+                return Err(format!(
+                    "{ROLES}={}: no listener is for controllers: add {own}://:9093 to listeners",
+                    self.text(ROLES)
+                ));
+            }
+        };
+        Ok((all, controller))
+    }
+
+    /// This node's address among the configured controllers, where the settings identify it.
+    fn own_quorum_address(&self) -> Option<Endpoint> {
+        let Named { servers, ids } = self.named().ok()?;
+        if let Some(ids) = ids {
+            let place = ids.iter().position(|id| i64::from(*id) == self.number("node.id"))?;
+            return listeners::endpoint(VOTERS, &servers[place]).ok();
         }
+        let [server] = &servers[..] else { return None };
+        let (server, name) =
+            (listeners::endpoint(SERVERS, server).ok()?, self.controller_listener_name());
+        let own =
+            ["listeners", "advertised.listeners"].map(|one| listeners::named(one, self.text(one)));
+        let own: Vec<(String, Endpoint)> = own.into_iter().flatten().flatten().collect();
+        let host = |at: &Endpoint| at.host.replace("localhost", "127.0.0.1");
+        let is_this_machine = is_loopback(&server.host)
+            || runtime::process::host_name().as_ref() == Some(&server.host)
+            || own.iter().any(|(_, at)| at.host == server.host);
+        let mut on_port = own.iter().filter(|(one, at)| *one == name && at.port == server.port);
+        let is_own = on_port
+            .any(|(_, at)| host(at) == host(&server) || (at.is_wildcard() && is_this_machine));
+        is_own.then_some(server)
+    }
+
+    /// Whether the settings name no controller other than this node.
+    pub(super) fn is_sole_controller(&self) -> bool {
+        let count = self.named().map(|named| named.servers.len());
+        count == Ok(0) || (count == Ok(1) && self.own_quorum_address().is_some())
     }
 
     fn named(&self) -> Result<Named, String> {
-        let list = |name| -> Vec<String> {
-            let entries = self.text(name).split(',').map(|entry: &str| entry.trim().to_owned());
-            entries.filter(|entry| !entry.is_empty()).collect()
-        };
-        let voters = list(VOTERS);
+        let voters = self.list(VOTERS);
         if voters.is_empty() {
-            let servers = list(SERVERS);
+            let servers: Vec<String> =
+                self.list(SERVERS).into_iter().map(|one| without_scheme(one).to_owned()).collect();
             servers.iter().try_for_each(|server| check_addresses(SERVERS, server))?;
             return Ok(Named { servers, ids: None });
         }
@@ -176,50 +255,42 @@ impl Values {
                 format!("{VOTERS}: {voter:?} is not ID@HOST:PORT with an id of its own, as 1@a.example:9093 is")
             })?;
             check_addresses(VOTERS, server)?;
-            servers.push(server.to_owned());
+            servers.push(without_scheme(server).to_owned());
             ids.push(id);
         }
         Ok(Named { servers, ids: Some(ids) })
     }
 
-    /// The controller that runs here, and its listener out of all of them.
-    pub(crate) fn controller(
+    /// The controller that runs in this process.
+    pub(super) fn controller(
         &self,
-        roles: Roles,
-        listeners: &mut Vec<ListenerSetting>,
+        mut listener: ListenerSetting,
         log_dir: &Path,
-    ) -> Result<Option<ControllerHere>, String> {
-        if !roles.controller {
-            return Ok(None);
+    ) -> Result<ControllerHere, String> {
+        let Named { mut servers, ids } = self.named()?;
+        let (is_sole, own) = (self.is_sole_controller(), self.own_quorum_address());
+        // A name that may resolve to further controllers must still be probed.
+        if is_sole && own.as_ref().is_some_and(|at| ids.is_some() || is_loopback(&at.host)) {
+            servers.clear();
         }
-        let Named { servers, ids } = self.named()?;
-        let name = self.text("controller.listener.names").to_ascii_uppercase();
-        let listener = match listeners.iter().position(|listener| listener.name == name) {
-            Some(place) => listeners.remove(place),
-            None if servers.is_empty() && roles.broker => {
-                listeners::read(&format!("{name}://{ALONE_AT}"), "", &self.protocols(roles))?
-                    .remove(0)
-            }
-            None => {
-                return Err(format!(
-                    "{ROLES}={}: no listener is for controllers: add {name}://:9093 to listeners, and {name}:// with this \
-                     machine's name to advertised.listeners",
-                    self.text(ROLES)
-                ));
-            }
-        };
+        let is_unadvertised = listener.advertised.as_ref().is_none_or(Endpoint::is_wildcard);
+        if is_unadvertised && listener.address.ip().is_unspecified() {
+            let resolves = |at: &Endpoint| !is_sole || listeners::resolve(VOTERS, at).is_ok();
+            listener.advertised = own.filter(resolves).or(listener.advertised);
+        }
         let number = |name| self.number(name) as u64;
         let metadata_dir = self.text("metadata.log.dir");
-        let door = self.door(&listener)?;
-        if door.protocol.has_sasl() && self.text(TO_CONTROLLERS) != "PLAIN" {
-            return Err(format!(
-                "{TO_CONTROLLERS}={:?}: controllers know no users but those of their settings: PLAIN is served there",
-                self.text(TO_CONTROLLERS)
-            ));
-        }
-        Ok(Some(ControllerHere {
-            door,
-            to_controllers: self.way_in(&name, listener.protocol, TO_CONTROLLERS)?,
+        let mut listener_users = Secured::default();
+        self.add_own_scram_user(&listener, TO_CONTROLLERS, &mut listener_users)?;
+        Ok(ControllerHere {
+            door: self.door(&listener)?,
+            to_controllers: self.client_security(
+                &listener.name,
+                listener.protocol,
+                TO_CONTROLLERS,
+            )?,
+            is_sole,
+            listener_users,
             listener,
             servers,
             ids,
@@ -235,7 +306,7 @@ impl Values {
                 .flag("auto.leader.rebalance.enable")
                 .then(|| number("leader.imbalance.check.interval.seconds") * 1000),
             connections_max: 0,
-        }))
+        })
     }
 
     pub(crate) fn member(
@@ -259,22 +330,11 @@ impl Values {
         if let Some((_, other)) = others.iter().find(|(is_set, _)| *is_set) {
             return Err(format!("{ROLES}=broker and {other} do not go together"));
         }
-        let wanted = self.text("inter.broker.listener.name").to_ascii_uppercase();
-        let by_protocol = "security.inter.broker.protocol";
-        let speaks = self.0.get(by_protocol).filter(|_| wanted.is_empty());
-        let is_wanted = |listener: &&ListenerSetting| match speaks {
-            Some(protocol) => listener.protocol.name().eq_ignore_ascii_case(protocol),
-            None => wanted.is_empty() || listener.name == wanted,
-        };
-        let listener = listeners.iter().find(is_wanted).ok_or_else(|| match speaks {
-            Some(protocol) => format!("{by_protocol}={protocol}: no listener speaks that"),
-            None => format!("inter.broker.listener.name={wanted}: there is no such listener"),
-        })?;
+        let listener = self.inter_broker_listener(listeners)?;
         let rack = self.text("broker.rack");
-        let controllers = self.text("controller.listener.names").to_ascii_uppercase();
-        let to_controllers =
-            self.way_in(&controllers, self.protocol_of(&controllers)?, TO_CONTROLLERS)?;
-        let by = "sasl.mechanism.inter.broker.protocol";
+        let controllers = self.controller_listener_name();
+        let protocol = self.protocols(true)?.get(&controllers).copied().unwrap_or_default();
+        let to_controllers = self.client_security(&controllers, protocol, TO_CONTROLLERS)?;
         // A cluster that begins with few nodes has no more for a while.
         let awaited = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
         let time = |name| Duration::from_millis(self.number(name) as u64);
@@ -282,7 +342,7 @@ impl Values {
         Ok(Some(MemberOf {
             controllers: servers.join(","),
             listener: listener.name.clone(),
-            to_brokers: self.way_in(&listener.name, listener.protocol, by)?,
+            to_brokers: self.client_security(&listener.name, listener.protocol, TO_BROKERS)?,
             to_controllers,
             rack: (!rack.is_empty()).then(|| rack.to_owned()),
             sends_to_nearest: self.sends_to_nearest()?,
@@ -297,10 +357,49 @@ impl Values {
         }))
     }
 
+    fn inter_broker_listener<'l>(
+        &self,
+        listeners: &'l [ListenerSetting],
+    ) -> Result<&'l ListenerSetting, String> {
+        let (by_name, by_protocol) =
+            ("inter.broker.listener.name", "security.inter.broker.protocol");
+        let named = |name: &str| listeners.iter().find(|one| one.name.eq_ignore_ascii_case(name));
+        match (self.text(by_name), self.set.get(by_protocol)) {
+            ("", Some(protocol)) => {
+                let uses =
+                    |one: &&ListenerSetting| one.protocol.name().eq_ignore_ascii_case(protocol);
+                let found = named(protocol).filter(uses).or(listeners.iter().find(uses));
+                found.ok_or_else(|| {
+                    format!("{by_protocol}={protocol}: no listener uses that protocol")
+                })
+            }
+            ("", None) => {
+                // Kafka's default is PLAINTEXT. Earlier releases used the first listener, so that
+                // one stays in use where the node has credentials for it.
+                let is_usable = |one: &&ListenerSetting| {
+                    self.client_security(&one.name, one.protocol, TO_BROKERS).is_ok()
+                };
+                let found =
+                    listeners.first().filter(is_usable).or(named(PLAINTEXT)).or(listeners.first());
+                found.ok_or_else(|| "listeners has no listener for clients; add one".to_owned())
+            }
+            (name, protocol) => {
+                let found = named(name)
+                    .ok_or_else(|| format!("{by_name}={name}: there is no such listener"))?;
+                match protocol.filter(|one| !one.eq_ignore_ascii_case(PLAINTEXT)) {
+                    Some(protocol) if !found.protocol.name().eq_ignore_ascii_case(protocol) => {
+                        Err(format!("{by_name} and {by_protocol} disagree; remove one of them"))
+                    }
+                    _ => Ok(found),
+                }
+            }
+        }
+    }
+
     fn internal_topics(&self, awaited: i16) -> BTreeMap<&'static str, InternalTopic> {
         let topic = |copies: &str, in_sync_min: Option<&str>| {
             let wanted = self.number(copies) as i16;
-            let is_set = self.0.contains_key(copies);
+            let is_set = self.set.contains_key(copies);
             let copies_min = if is_set { wanted } else { wanted.min(awaited) };
             let in_sync_min = in_sync_min.map(|name| self.number(name));
             InternalTopic { copies: wanted, copies_min, in_sync_min }

@@ -2,12 +2,9 @@
 
 use Kind::{Flag, Int, Long, OfTopics, Secret, Text};
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
-use model::limits::{
-    PARTITIONS_PER_TOPIC_MAX, REQUEST_BYTES_MAX_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
-};
-use std::collections::BTreeMap;
+use model::limits::{PARTITIONS_PER_TOPIC_MAX, SEGMENT_BYTES_MIN};
 
-const INT_MAX: i64 = i32::MAX as i64;
+pub(super) const INT_MAX: i64 = i32::MAX as i64;
 const MAX: i64 = i64::MAX;
 
 /// One setting.
@@ -83,8 +80,10 @@ settings! {
     "listener.security.protocol.map" = "PLAINTEXT:PLAINTEXT", Text("NAME:PROTOCOL[,...]"),
     "What each listener with a name of its own speaks: INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL; there are PLAINTEXT, \
      SSL, SASL_PLAINTEXT and SASL_SSL";
+    "config.providers" = "", Text("NAME[,...]"),
+    "Config providers that resolve placeholders such as ${env:NAME}; each needs config.providers.NAME.class";
     "ssl.keystore.location" = "", Text("FILE"),
-    "Certificate and key of this node, PEM or PKCS12, for listeners with TLS. This and the other ssl. and sasl. settings \
+    "Certificate and key of this node, JKS, PKCS12 or PEM, for listeners with TLS. This and the other ssl. and sasl. settings \
      hold for one listener alone as listener.name.NAME.ssl.keystore.location";
     "ssl.keystore.password" = "", Secret("PASSWORD"),
     "What opens it";
@@ -95,7 +94,7 @@ settings! {
     "ssl.keystore.key" = "", Secret("PEM"),
     "The key itself, in place of a file";
     "ssl.truststore.location" = "", Text("FILE"),
-    "Whose certificates count, PEM or PKCS12: of clients, and of the other nodes of a cluster";
+    "Whose certificates count, JKS, PKCS12 or PEM: of clients, and of the other nodes of a cluster";
     "ssl.truststore.password" = "", Secret("PASSWORD"),
     "What opens it";
     "ssl.truststore.certificates" = "", Secret("PEM"),
@@ -106,6 +105,14 @@ settings! {
     "What the owner of a certificate is called: RULE:^CN=(.*?),.*$/$1/ takes the name, DEFAULT all there is";
     "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Text("VERSION[,...]"),
     "Versions of TLS that are spoken";
+    "ssl.protocol" = "TLSv1.3", Text("VERSION"),
+    "The highest TLS version of connections to other nodes";
+    "ssl.cipher.suites" = "", Text("SUITE[,...]"),
+    "The allowed cipher suites; empty allows every supported suite";
+    "ssl.keystore.type" = "JKS", Text("JKS|PKCS12|PEM"),
+    "Format of the keystore; the broker detects these three by content";
+    "ssl.truststore.type" = "JKS", Text("JKS|PKCS12|PEM"),
+    "Format of the truststore; the broker detects these three by content";
     "ssl.endpoint.identification.algorithm" = "https", Text("https|"),
     "Whether the certificates of other nodes must name their hosts; empty: not";
     "sasl.enabled.mechanisms" = "", Text("NAME[,...]"),
@@ -113,10 +120,16 @@ settings! {
     "sasl.jaas.config" = "", Secret("LINE"),
     "The users of PLAIN (user_alice=\"PASSWORD\"), and how this node logs in at others (username=... password=...); \
      usually as listener.name.NAME.plain.sasl.jaas.config";
+    "java.security.auth.login.config" = "", Text("FILE"),
+    "JAAS file for listeners without sasl.jaas.config; the default is the -D option of this name in KAFKA_OPTS";
+    "sasl.server.max.receive.size" = "524288", Int("BYTES", 1, INT_MAX),
+    "The largest request that a client may send before it has authenticated";
+    "weir.initial.scram.users" = "", Secret("USER[,...]"),
+    "SCRAM users that a new cluster creates once, each as SCRAM-SHA-512=[name=NAME,password=SECRET]";
     "sasl.mechanism.inter.broker.protocol" = "", Text("NAME"),
     "How brokers of a cluster log in at each other, if their listener has SASL";
     "sasl.mechanism.controller.protocol" = "", Text("NAME"),
-    "How nodes of a cluster log in at its controllers, if those have SASL: PLAIN";
+    "How nodes of a cluster log in at its controllers, if those have SASL";
     "connections.max.reauth.ms" = "0", Long("MS", 0, MAX),
     "A login holds for so long, then its connection must log in again; 0: as long as the connection";
     "connection.failed.authentication.delay.ms" = "100", Int("MS", 0, 10_000),
@@ -135,10 +148,14 @@ settings! {
     "Partitions of a topic that is created without saying how many";
     "auto.create.topics.enable" = "true", Flag,
     "Create a topic when a client asks for its metadata";
-    "message.max.bytes" = "1048588", Int("BYTES", 100, 64 << 20),
+    "delete.topic.enable" = "true", Flag,
+    "Whether clients may delete topics";
+    "max.request.partition.size.limit" = "2000", Int("N", 1, INT_MAX),
+    "The maximum number of partitions in a DescribeTopicPartitions response";
+    "message.max.bytes" = "1048588", Int("BYTES", 0, INT_MAX),
     "Largest record batch, header included; topics may set max.message.bytes";
-    "log.segment.bytes" = "1073741824", Int("BYTES", SEGMENT_BYTES_MIN as i64, SEGMENT_BYTES_MAX as i64),
-    "A log file is closed before it grows beyond this; topics may set segment.bytes";
+    "log.segment.bytes" = "1073741824", Int("BYTES", SEGMENT_BYTES_MIN as i64, INT_MAX),
+    "A log file is closed before it grows beyond this, or beyond 1 GiB; topics may set segment.bytes";
     "log.roll.ms" = "604800000", OfTopics("MS"),
     "A log file is closed once it is this old; topics may set segment.ms";
     "log.retention.ms" = "604800000", OfTopics("MS"),
@@ -162,6 +179,8 @@ settings! {
      journals take at most a tenth of a volume and an eighth of the memory limit";
     "log.cleanup.policy" = "delete", OfTopics("POLICY"),
     "What happens to old records: delete, compact or both; topics may set cleanup.policy";
+    "log.cleaner.enable" = "true", Flag,
+    "Whether the broker compacts topics, including its internal topics";
     "log.cleaner.backoff.ms" = "15000", Long("MS", 1, MAX),
     "How often to look for logs to compact";
     "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
@@ -186,6 +205,8 @@ settings! {
     "CreateTime or LogAppendTime; topics may set message.timestamp.type";
     "min.insync.replicas" = "1", OfTopics("N"),
     "Replicas that must be in sync for acks=all; topics may set min.insync.replicas";
+    "unclean.leader.election.enable" = "false", OfTopics("BOOL"),
+    "Whether a replica outside the ISR may become leader as a last resort, which can lose records; set on controllers";
     "offsets.topic.num.partitions" = "50", Int("N", 1, 10_000),
     "Partitions of __consumer_offsets when it is made; groups are spread over them";
     "offsets.topic.replication.factor" = "3", Int("N", 1, 32_767),
@@ -194,8 +215,10 @@ settings! {
     "Offsets of a group without members are forgotten after this long";
     "offsets.retention.check.interval.ms" = "600000", Long("MS", 1, MAX),
     "How often to look for offsets to forget";
-    "offset.metadata.max.bytes" = "4096", Int("BYTES", 0, 32_000),
+    "offset.metadata.max.bytes" = "4096", Int("BYTES", 0, INT_MAX),
     "Largest note that a consumer may keep with an offset";
+    "group.coordinator.rebalance.protocols" = "classic,consumer,streams", Text("NAME[,...]"),
+    "The enabled group protocols; classic and share groups are always enabled";
     "group.initial.rebalance.delay.ms" = "3000", Int("MS", 0, INT_MAX),
     "How long the first rebalance of an empty group waits for more members";
     "group.min.session.timeout.ms" = "6000", Int("MS", 1, INT_MAX),
@@ -283,21 +306,25 @@ settings! {
     "The last batches of a producer that has not written for this long are forgotten";
     "max.incremental.fetch.session.cache.slots" = "1000", Int("N", 0, 1_000_000),
     "Fetch sessions kept, over all shards; the oldest unused one makes room";
+    "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
+    "The maximum size of a fetch response; a larger first batch is still returned";
     "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
     "A consumer that keeps up with busy partitions is answered once in so long, with all that came: less CPU, and \
      records reach it at most so much later; 0: each batch at once";
-    "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, REQUEST_BYTES_MAX_DEFAULT as i64),
+    "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, INT_MAX),
     "A connection that announces a larger request is closed. The default is reduced to an eighth of \
      the memory limit";
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),
     "Connections at a time, over all shards, and never more than half of the limit of open files; others \
      wait until one is closed";
-    "max.connections.per.ip" = "2147483647", Int("N", 1, INT_MAX),
+    "max.connections.per.ip" = "2147483647", Int("N", 0, INT_MAX),
     "Connections at a time from one address; more are closed at once";
+    "max.connections.per.ip.overrides" = "", Text("HOST:N[,...]"),
+    "Connection limits that replace max.connections.per.ip for individual addresses";
     "max.connection.creation.rate" = "2147483647", Int("N", 1, INT_MAX),
     "New connections a second, over all shards; those of one second may come at once, others wait";
-    "connections.max.idle.ms" = "600000", Long("MS", 1000, INT_MAX * 1000),
-    "A connection on which nothing comes for this long, and nothing is being answered, is closed";
+    "connections.max.idle.ms" = "600000", Long("MS", i64::MIN, MAX),
+    "A connection on which nothing comes for this long, and nothing is being answered, is closed; -1: never";
     "queued.max.request.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
     "Requests being worked off at a time, over all shards; as much again for those of more than 1 MiB \
      while they are received, and for fetches that wait for records. Others wait in their connections, \
@@ -316,6 +343,8 @@ settings! {
     "process.roles" = "", Text("ROLE[,ROLE]"),
     "broker: a member of a cluster; controller: one of those that decide for it; both: broker,controller; empty: a node \
      of its own";
+    "weir.standalone" = "false", Flag,
+    "Run as a standalone broker with one replica of each partition, even if other settings describe a cluster";
     "controller.quorum.voters" = "", Text("ID@HOST:PORT[,...]"),
     "The controllers of the cluster, by their node.id; or controller.quorum.bootstrap.servers, and they find out";
     "controller.quorum.bootstrap.servers" = "", Text("HOST:PORT[,...]"),
@@ -355,6 +384,16 @@ settings! {
     "How often the controller is told that this broker lives";
     "replica.lag.time.max.ms" = "30000", Long("MS", 1, MAX),
     "A follower that has not had all for so long is not in sync any more";
+    "replica.fetch.max.bytes" = "1048576", Int("BYTES", 0, INT_MAX),
+    "The number of bytes that a follower fetches per partition; a larger first batch is still returned";
+    "replica.fetch.response.max.bytes" = "10485760", Int("BYTES", 0, INT_MAX),
+    "The number of bytes that a follower fetches per request; a larger first batch is still returned";
+    "replica.fetch.min.bytes" = "1", Int("BYTES", 0, INT_MAX),
+    "The number of bytes for which a follower's fetch waits";
+    "replica.fetch.wait.max.ms" = "500", Int("MS", 1, 2500),
+    "The longest wait of a follower's fetch; unless this is set, an idle follower waits up to 2500 ms";
+    "controlled.shutdown.enable" = "true", Flag,
+    "Whether the broker moves leadership to other replicas before it stops";
     "weir.replica.mode" = "member", Text("member|shadow"),
     "shadow: this broker stays fenced; it copies the partitions that it is given, and is never in sync or elected";
     "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
@@ -366,6 +405,10 @@ settings! {
      empty: an ordinary broker";
     "weir.shadow.command.config" = "", Text("FILE"),
     "Kafka's client properties for that cluster (TLS, SASL)";
+    "weir.shadow.controllers" = "", Text("HOST:PORT[,...]"),
+    "Controllers of the source cluster, from whose metadata log the shadow copies SCRAM users";
+    "weir.shadow.controller.command.config" = "", Text("FILE"),
+    "Client properties for those controllers; the default is weir.shadow.command.config";
     "weir.shards" / "shards" = "0", Int("N", 0, 256),
     "Number of threads that serve requests. 0 means one per CPU, but no more than the container's CPU \
      quota and no more than one per 64 MiB of the memory limit";
@@ -392,8 +435,8 @@ settings! {
 
 impl Setting {
     /// The setting of this name.
-    fn of(name: &str) -> &'static Self {
-        SETTINGS.iter().find(|setting| setting.name == name).expect("declared")
+    pub(crate) fn find(name: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|setting| setting.name == name)
     }
 
     /// The topic setting that comes from this one.
@@ -402,7 +445,7 @@ impl Setting {
     }
 
     /// A value as it is kept and told.
-    fn read(&self, value: &str) -> Result<String, String> {
+    pub(super) fn read(&self, value: &str) -> Result<String, String> {
         let name = self.name;
         let read = match self.kind {
             Int(_, low, high) | Long(_, low, high) => {
@@ -422,74 +465,6 @@ impl Setting {
             Some(topic) => topic.kind.read(&read).map_err(|why| format!("{name}={value:?}: {why}")),
             None => Ok(read),
         }
-    }
-}
-
-/// What was set, each value as its setting keeps it.
-pub(crate) struct Values(pub(crate) BTreeMap<String, String>);
-
-impl Values {
-    /// Reads what was set; of what is set twice the later value counts.
-    pub(crate) fn read(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
-        let mut said = BTreeMap::new();
-        for (name, value) in pairs {
-            let known = SETTINGS.iter().find(|s| s.name == name || s.alias == Some(&name));
-            if let Some(setting) = known {
-                said.insert(setting.name.to_owned(), (setting, value));
-            } else if let Some(setting) = of_listener(&name) {
-                said.insert(name.to_ascii_lowercase(), (setting, value));
-            } else {
-                return Err(format!("unknown setting {name:?}{}", near(&name)));
-            }
-        }
-        // What is overridden is not looked at.
-        let mut set = BTreeMap::new();
-        for (name, (setting, value)) in said {
-            set.insert(name, setting.read(&value)?);
-        }
-        Ok(Self(set))
-    }
-
-    pub(crate) fn text(&self, name: &str) -> &str {
-        self.0.get(name).map_or(Setting::of(name).default, String::as_str)
-    }
-
-    pub(crate) fn number(&self, name: &str) -> i64 {
-        self.text(name).parse().expect("read as a number")
-    }
-
-    pub(crate) fn flag(&self, name: &str) -> bool {
-        self.text(name) == "true"
-    }
-}
-
-/// What begins the names of settings of one listener.
-pub(crate) const OF_LISTENER: &str = "listener.name.";
-
-/// The setting that this name sets for one listener, or one mechanism there: `listener.name.NAME.plain.sasl.jaas.config`.
-#[must_use]
-pub fn of_listener(name: &str) -> Option<&'static Setting> {
-    let lower = name.to_ascii_lowercase();
-    let (_, of) = lower.strip_prefix(OF_LISTENER)?.split_once('.')?;
-    let may_be = |name: &str| {
-        name.starts_with("ssl.") || name.starts_with("sasl.") || name.starts_with("connection")
-    };
-    let find = |name: &str| SETTINGS.iter().find(|setting| setting.name == name && may_be(name));
-    find(of).or_else(|| find(of.split_once('.')?.1))
-}
-
-/// The known names that are most like this one, if any is, as an error ends.
-fn near(name: &str) -> String {
-    let mut names: Vec<(usize, &str)> = SETTINGS
-        .iter()
-        .map(|setting| (strsim::levenshtein(name, setting.name), setting.name))
-        .collect();
-    names.sort_unstable();
-    let near = names.iter().take_while(|(distance, _)| *distance <= 1 + name.len() / 4);
-    let near: Vec<&str> = near.take(3).map(|(_, name)| *name).collect();
-    match near.is_empty() {
-        true => "; `weir serve --help` lists all there are".to_owned(),
-        false => format!("; is it {}? `weir serve --help` lists all there are", near.join(" or ")),
     }
 }
 

@@ -46,9 +46,8 @@ const LIMITS: FetchLimits = FetchLimits {
     partition_max_bytes: 1024 * 1024,
     read_committed: false,
 };
-/// A leader answers as soon as there is anything: its producers wait for that.
-const REPLICA_LIMITS: FetchLimits =
-    FetchLimits { max_wait_ms: 500, min_bytes: 1, max_bytes: 10 * 1024 * 1024, ..LIMITS };
+/// The default of `replica.fetch.wait.max.ms`.
+const REPLICA_WAIT_MS: i32 = 500;
 /// After so many answers without records a replica's fetch waits longer.
 const QUIET_AFTER: u32 = 10;
 const QUIET_WAIT_MS: i32 = 2500;
@@ -533,7 +532,7 @@ impl Copier {
                 fetch_offset: from.0,
                 last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
                 log_start_offset: if is_replica { at.start.0 } else { -1 },
-                partition_max_bytes: LIMITS.partition_max_bytes,
+                partition_max_bytes: self.shard.node.config.fetch.replica_partition_bytes_max,
             });
         let mut out = Vec::new();
         self.connection.begin(&mut out, ApiKey::Fetch, version);
@@ -549,10 +548,7 @@ impl Copier {
             },
             forgotten: &changes.forgotten,
         });
-        let limits = match is_replica {
-            true => FetchLimits { max_wait_ms: self.replica_wait_ms(), ..REPLICA_LIMITS },
-            false => LIMITS,
-        };
+        let limits = if is_replica { self.replica_limits() } else { LIMITS };
         fetch::put_partitions_request(&mut out, version, limits, replica, parts);
         finish_frame(&mut out, 0, 0);
         let sent = self.connection.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
@@ -594,7 +590,19 @@ impl Copier {
             // What rests is to be asked for soon.
             _ if self.follower.has_rests() => self.manner.rests_ms() as i32,
             QUIET_AFTER.. => quiet_wait_ms(self.shard.node.lag_ms_max()),
-            _ => REPLICA_LIMITS.max_wait_ms,
+            _ => REPLICA_WAIT_MS,
+        }
+    }
+
+    fn replica_limits(&self) -> FetchLimits {
+        let configured = &self.shard.node.config.fetch;
+        let wait_ms = configured.replica_wait_ms.filter(|_| !self.follower.has_rests());
+        let wait_ms = wait_ms.map(|ms| ms.min(quiet_wait_ms(self.shard.node.lag_ms_max())));
+        FetchLimits {
+            max_wait_ms: wait_ms.unwrap_or_else(|| self.replica_wait_ms()),
+            min_bytes: configured.replica_bytes_min,
+            max_bytes: configured.replica_response_bytes_max,
+            ..LIMITS
         }
     }
 
@@ -747,7 +755,7 @@ async fn forget_all(hosted: &HostedPartition) -> bool {
 /// replica that was not heard of for too long, and put it out of sync.
 fn quiet_wait_ms(lag_ms_max: u64) -> i32 {
     let within_lag = i32::try_from(lag_ms_max / 4).unwrap_or(i32::MAX);
-    QUIET_WAIT_MS.min(within_lag).max(REPLICA_LIMITS.max_wait_ms)
+    QUIET_WAIT_MS.min(within_lag).max(REPLICA_WAIT_MS)
 }
 
 /// Whether a broker leads partitions now that it did not lead before, or in another epoch.

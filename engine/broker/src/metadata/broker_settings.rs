@@ -1,9 +1,11 @@
 //! The broker's settings as programs ask for them: Kafka's names, types and sources; beside our own settings those that
 //! say how this broker is, whatever anybody sets.
 
+use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::config::{Kind, SETTINGS, Setting, of_listener};
 use crate::network::listeners::Endpoint;
 use crate::shard::node::{Node, ServedListener};
+use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
 use metadata::image::{DynamicValue, MetadataImage};
 use metadata::in_force::Source;
 use std::collections::BTreeMap;
@@ -23,19 +25,18 @@ const LIST: i8 = 7;
 const PASSWORD: i8 = 9;
 
 /// What is asked for of every Kafka broker and cannot be set here: name, type, value.
-const FIXED: [(&str, i8, Option<&str>); 8] = [
-    ("controlled.shutdown.enable", BOOLEAN, Some("true")),
-    ("delete.topic.enable", BOOLEAN, Some("true")),
-    ("log.cleaner.enable", BOOLEAN, Some("true")),
+const FIXED: [(&str, i8, Option<&str>); 4] = [
     ("log.cleaner.threads", INT, Some("1")),
     ("log.retention.hours", INT, Some("168")),
     ("log.retention.minutes", INT, None),
     ("log.roll.hours", INT, Some("168")),
-    ("unclean.leader.election.enable", BOOLEAN, Some("false")),
 ];
 
 /// The last words of settings that are lists.
-const LISTS: [&str; 9] = [
+const LISTS: [&str; 12] = [
+    "cipher.suites",
+    "config.providers",
+    "rebalance.protocols",
     "enabled.mechanisms",
     "enabled.protocols",
     "listeners",
@@ -93,6 +94,40 @@ fn is_secret(name: &str, value: &str) -> bool {
     }
 }
 
+/// Whether a dynamic value of this setting takes effect.
+fn is_dynamic(name: &str) -> bool {
+    setting_of(RESOURCE_BROKER, name).is_ok()
+}
+
+/// Describes each dynamic value, set through Kafka's controllers, that this broker does not apply.
+pub(crate) fn unapplied(image: &MetadataImage) -> impl Iterator<Item = String> {
+    let matters =
+        |name: &str| KAFKA_SETTINGS.get(name).is_none_or(|one| one.class != Class::Harmless);
+    let names = image.dynamic.iter().filter(move |(name, set)| {
+        matters(name) && read_setting(RESOURCE_BROKER, name, &set.value).is_err()
+    });
+    names.map(|(name, _)| {
+        format!("the dynamic value of {name}; put it in this broker's configuration")
+    })
+}
+
+/// The settings of single listeners.
+fn of_listeners(node: &Node) -> impl Iterator<Item = DescribeConfigsEntry> {
+    node.config.set.iter().filter_map(|(name, value)| {
+        let setting = of_listener(name)?;
+        let is_sensitive = matches!(setting.kind, Kind::Secret(_));
+        Some(DescribeConfigsEntry {
+            name: name.clone(),
+            value: (!is_sensitive).then(|| value.clone()),
+            read_only: true,
+            is_sensitive,
+            config_source: Source::Broker.code(),
+            config_type: type_of(setting),
+            ..Default::default()
+        })
+    })
+}
+
 /// The protocol's number of who has set a value while the broker ran.
 pub(crate) fn source_of(set: &DynamicValue) -> i8 {
     if set.is_own { DYNAMIC_BROKER } else { DYNAMIC_ALL_BROKERS }
@@ -116,6 +151,10 @@ fn put_dynamic(
 ) {
     for (name, set) in dynamic {
         let known = entries.iter().position(|entry| entry.name == *name);
+        if known.is_some() && !is_dynamic(name) {
+            // The configured value stays in force.
+            continue;
+        }
         let mut entry = known.map(|at| entries.swap_remove(at)).unwrap_or_default();
         entry.name.clone_from(name);
         entry.config_source = source_of(set);
@@ -161,7 +200,7 @@ pub(crate) fn all(
         let default = synonym(setting.default, Source::Default.code());
         DescribeConfigsEntry {
             name: setting.name.to_owned(),
-            read_only: true,
+            read_only: !(node.is_member() && is_dynamic(setting.name)),
             is_sensitive,
             config_source: if is_set { Source::Broker.code() } else { Source::Default.code() },
             synonyms: match synonyms {
@@ -176,17 +215,21 @@ pub(crate) fn all(
     };
     let fixed = |(name, config_type, value): &(&str, i8, Option<&str>)| DescribeConfigsEntry {
         name: (*name).to_owned(),
-        value: value.map(str::to_owned),
+        value: node.config.set.get(*name).cloned().or(value.map(str::to_owned)),
         read_only: true,
-        config_source: Source::Default.code(),
+        config_source: match node.config.set.contains_key(*name) {
+            true => Source::Broker.code(),
+            false => Source::Default.code(),
+        },
         config_type: *config_type,
-        documentation: documentation.then(|| "How this broker is: it cannot be set".to_owned()),
+        documentation: documentation.then(|| "Reported for compatibility with Kafka".to_owned()),
         ..Default::default()
     };
     let own_id = ("broker.id", INT, node.config.node_id.to_string());
     let id = fixed(&(own_id.0, own_id.1, Some(own_id.2.as_str())));
     let mut entries: Vec<_> =
         SETTINGS.iter().map(of).chain(FIXED.iter().map(fixed)).chain([id]).collect();
+    entries.extend(of_listeners(node));
     put_dynamic(&mut entries, &image.dynamic, synonyms);
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     entries

@@ -4,6 +4,7 @@
 
 pub(crate) mod broker_settings;
 
+pub(crate) mod initial_users;
 pub(crate) mod named;
 
 pub(crate) mod topics;

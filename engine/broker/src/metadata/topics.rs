@@ -102,7 +102,6 @@ pub(crate) async fn secure<T: Send + 'static>(
         shard.catalogue().change(&shard, change).await?;
         Ok(answer.expect("set with the change"))
     };
-    check_writable(shard)?;
     shard.call(0, body).await
 }
 

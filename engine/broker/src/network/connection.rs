@@ -176,6 +176,9 @@ where
 {
     async fn all(&mut self, buffer: &mut ReceiveBuffer) -> Result<(), String> {
         while let Some(wanted) = self.begin_whole(buffer).await? {
+            if self.login.deadline().is_some_and(|at| clock::now() >= at) {
+                return Err("the client did not authenticate in time".to_owned());
+            }
             if wanted > self.shard.node.config.receive_chunk_bytes && self.large.is_none() {
                 let held = self.shard.request_memory.take_to_receive(wanted).await;
                 self.large = Some(Large::begin(held, buffer.bytes().len()));
@@ -367,8 +370,9 @@ where
         wanted: usize,
     ) -> Result<bool, String> {
         self.check_pace(wanted)?;
-        let idle_max = self.shard.node.config.connections_idle_max;
+        let idle_max = self.shard.node.config.listener_limits[usize::from(self.listener)].idle_max;
         let idle_until = *self.silent_since.get_or_insert(clock::now()) + idle_max;
+        let idle_until = self.login.deadline().map_or(idle_until, |at| at.min(idle_until));
         let is_idle = if buffer.bytes().is_empty() {
             buffer.rest(&mut self.shard.receive_pool.borrow_mut());
             self.stream.rest();

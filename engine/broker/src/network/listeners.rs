@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use transport::Protocol;
 
 /// What a listener is called that has no name.
-pub const PLAINTEXT: &str = "PLAINTEXT";
+pub(crate) const PLAINTEXT: &str = "PLAINTEXT";
 
 /// One listener as it is set.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,9 +56,8 @@ impl std::fmt::Display for Endpoint {
 pub(crate) fn read(
     listeners: &str,
     advertised: &str,
-    protocols: &str,
+    protocols: &BTreeMap<String, Protocol>,
 ) -> Result<Vec<ListenerSetting>, String> {
-    let protocols = protocol_map(protocols)?;
     let mut told = BTreeMap::new();
     for (name, endpoint) in named("advertised.listeners", advertised)? {
         told.insert(name, endpoint);
@@ -75,7 +74,9 @@ pub(crate) fn read(
         let address = resolve(&of, &endpoint)?;
         let overlaps = |other: &&ListenerSetting| {
             let (one, other) = (address.ip(), other.address.ip());
-            one == other || one.is_unspecified() || other.is_unspecified()
+            // The IPv6 wildcard also takes IPv4 connections.
+            let covers = |a: IpAddr, b: IpAddr| a.is_unspecified() && (a.is_ipv6() || b.is_ipv4());
+            one == other || covers(one, other) || covers(other, one)
         };
         let mut at_port = found.iter().filter(|f| f.address.port() == address.port());
         if let Some(other) = at_port.find(overlaps)
@@ -98,8 +99,13 @@ pub(crate) fn read(
     }
 }
 
+/// The name in one element of `listeners`.
+pub(crate) fn listener_name(element: &str) -> &str {
+    element.split_once("://").map_or(PLAINTEXT, |(name, _)| name)
+}
+
 /// A list of endpoints with the names of their listeners.
-fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>, String> {
+pub(crate) fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>, String> {
     let mut found: Vec<(String, Endpoint)> = Vec::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, address) = part.split_once("://").unwrap_or((PLAINTEXT, part));
@@ -129,11 +135,12 @@ pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
     let (host, port) = text.rsplit_once(':').ok_or_else(is_not)?;
     let port = port.parse().map_err(|_| is_not())?;
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host = match inner {
-        Some(inner) if inner.parse::<Ipv6Addr>().is_ok() => inner,
-        None if !host.contains([':', '[', ']', '/', ' ', '\t']) => host,
-        _ => return Err(is_not()),
-    };
+    // As in Kafka, the brackets are optional, and an IPv6 address may have a zone.
+    let host = inner.unwrap_or(host);
+    let is_ipv6 = host.split('%').next().is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok());
+    if !is_ipv6 && host.contains([':', '[', ']', '/', ' ', '\t', '"', '\'', '$']) {
+        return Err(is_not());
+    }
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
@@ -144,8 +151,9 @@ pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
 pub(crate) fn resolve(of: &str, endpoint: &Endpoint) -> Result<SocketAddr, String> {
     let host = if endpoint.host.is_empty() { "0.0.0.0" } else { &endpoint.host };
     let found = (host, endpoint.port).to_socket_addrs();
-    let mut found = found.map_err(|error| format!("{of}: {host} cannot be resolved: {error}"))?;
-    found.next().ok_or_else(|| format!("{of}: {host} has no address"))
+    let found = found.map_err(|error| format!("{of}: {host} cannot be resolved: {error}"))?;
+    // Java prefers IPv4.
+    found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{of}: {host} has no address"))
 }
 
 /// `NAME:PROTOCOL` pairs; the four protocols stand for themselves.
@@ -172,6 +180,10 @@ mod tests {
     use super::*;
 
     const MAP: &str = "INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,SECURE:SSL";
+
+    fn read(listeners: &str, advertised: &str, map: &str) -> Result<Vec<ListenerSetting>, String> {
+        super::read(listeners, advertised, &protocol_map(map)?)
+    }
 
     #[test]
     fn each_listener_tells_its_own_address() {
@@ -200,7 +212,10 @@ mod tests {
         let is = |host: &str, port| Ok(Endpoint { host: host.to_owned(), port });
         assert_eq!(told("PLAINTEXT://[::1]:9092"), is("::1", 9092));
         assert_eq!(told("kafka.example:9"), is("kafka.example", 9));
-        for wrong in ["::1", "::1:9092", "[x]:1", "a b:1", "a:1,b:2", "SSL://a:1"] {
+        assert_eq!(told("::1:9092"), is("::1", 9092));
+        assert_eq!(told("[fe80::1%eth0]:1"), is("fe80::1%eth0", 1));
+        assert!(read("INTERNAL://:1,EXTERNAL://[::1]:1", "", MAP).is_ok());
+        for wrong in ["::1", "${HOST}:1", "a b:1", "a:1,b:2", "SSL://a:1"] {
             assert!(told(wrong).is_err(), "{wrong}");
         }
         for wildcard in ["0.0.0.0:9092", ":9092", "[::]:1", "[::ffff:0.0.0.0]:1"] {

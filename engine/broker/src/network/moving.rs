@@ -29,7 +29,7 @@ pub(crate) struct Visitor {
 }
 
 /// What a connection counts against, wherever it is served.
-pub(crate) type Places = (Option<ConnectionPlace>, Option<PeerPlace>);
+pub(crate) type Places = (Option<(ConnectionPlace, PeerPlace)>, Option<PeerPlace>);
 
 /// See the file's first line.
 pub(crate) struct Moving {

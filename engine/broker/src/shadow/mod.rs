@@ -3,6 +3,8 @@
 //! In: what any client of that cluster may see. Out: logs with the same batches at the same offsets, in the same epochs.
 //! Never: requests that change anything there; a topic deleted because it is not seen any more.
 
+mod access;
+mod metadata_log;
 mod source;
 mod topics;
 
@@ -36,13 +38,14 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     };
     let (view, mut topics) = (Rc::new(View::default()), topics::Topics::default());
     let (mut cluster, mut told_at) = (None, Nanos(0));
+    let mut access = access::AccessCopy::default();
     // While the source is not seen nobody knows that the copy has all: it lacks one record, at least.
     let is_blind = Cell::new(false);
     let set_blind =
         |now: bool| shard.node.shadow.lags_by(i64::from(now) - i64::from(is_blind.replace(now)));
     set_blind(true);
     while !shard.stopping.get() {
-        let looks = look(&shard, &settings, &mut cluster, &mut topics, &view);
+        let looks = look(&shard, &settings, &mut cluster, &mut topics, &mut access, &view);
         let looked = view::or_silence(&shard, pin!(looks), || set_blind(true)).await;
         if let Err(why) = &looked {
             cluster = None;
@@ -64,6 +67,7 @@ async fn look(
     settings: &Settings,
     cluster: &mut Option<Cluster>,
     topics: &mut topics::Topics,
+    access: &mut access::AccessCopy,
     view: &Rc<View>,
 ) -> Result<bool, String> {
     let of = shard.node.config.shadow.as_ref().expect("looked at before");
@@ -85,6 +89,8 @@ async fn look(
             source.cluster_id
         ));
     }
+    // ACLs come first, so that no topic is served without them.
+    access.sync(shard, cluster, &source.cluster_id).await?;
     if shard.id() == 0 {
         topics.take_over(shard, cluster, &source).await?;
     }

@@ -15,6 +15,8 @@ pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
 pub const METADATA_SEEN: &str = "metadata-seen";
 /// The `min.insync.replicas` with which the node was last started.
 pub const CONFIGURED_MIN_ISR: &str = "configured-min-isr";
+/// The initial SCRAM users have been created, so a deleted one must not return.
+pub const INITIAL_USERS_CREATED: &str = "initial-users-created";
 
 /// What a note says. One directory that has it is enough: others may be new.
 ///

@@ -3,7 +3,9 @@
 use crate::StorageError;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::leader_epochs::LeaderEpochs;
-use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, REQUEST_BYTES_MAX_DEFAULT};
+use model::limits::{
+    BATCH_HEADER_BYTES, DISK_BLOCK_BYTES, REQUEST_BYTES_MAX_DEFAULT, SEGMENT_BYTES_MAX,
+};
 use model::{LeaderEpoch, Offset, RecordBatch};
 use runtime::buffer::{ChunkPool, ChunkWriter};
 use runtime::file::File;
@@ -83,12 +85,7 @@ pub(crate) async fn walk(
             let rest = &pending[used..];
             match RecordBatch::total_bytes(rest) {
                 None if rest.len() >= 12 => break 'read,
-                Some(total)
-                    if !(BATCH_HEADER_BYTES..=REQUEST_BYTES_MAX_DEFAULT as usize)
-                        .contains(&total) =>
-                {
-                    break 'read;
-                }
+                Some(total) if !is_plausible(total, rest) => break 'read,
                 Some(total) if total <= rest.len() => {}
                 _ => break,
             }
@@ -130,4 +127,14 @@ pub(crate) async fn walk_into(
         epochs.on_append(batch.leader_epoch(), offset);
     })
     .await
+}
+
+/// Whether a batch of `total` bytes may start here. A very large batch must show its magic byte
+/// first, so that garbage does not make recovery buffer the rest of the segment.
+fn is_plausible(total: usize, start: &[u8]) -> bool {
+    const MAGIC_AT: usize = 16;
+    assert!(start.len() >= 12, "the length was read from these bytes");
+    let has_magic = start.get(MAGIC_AT).is_none_or(|magic| *magic == 2);
+    let bytes_max = if has_magic { SEGMENT_BYTES_MAX } else { REQUEST_BYTES_MAX_DEFAULT };
+    (BATCH_HEADER_BYTES..=bytes_max as usize).contains(&total)
 }

@@ -22,16 +22,14 @@ fn errors_say_what_is_wrong_and_what_to_do() {
     let dir = temporary();
     let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     std::fs::write(at("kafka.toml"), "listeners=PLAINTEXT://:9092\n").unwrap();
-    std::fs::write(at("near.toml"), "log.segment.byte = 1\n").unwrap();
-    std::fs::write(at("list.toml"), "log.dirs = [\"a\"]\n").unwrap();
+    std::fs::write(at("list.toml"), "log.dirs = [[\"a\"]]\n").unwrap();
     std::fs::write(at("secure.properties"), "listeners=SSL://127.0.0.1:0\n").unwrap();
     std::fs::write(at("file"), "").unwrap();
     std::os::unix::fs::symlink("/no/such/place", at("link")).unwrap();
     for (args, code, said) in [
-        (["serve", "--log.dir", "d"], 2, "'--log.dirs'"),
+        (["serve", "--log.dirz", "d"], 2, "'--log.dirs'"),
         (["serve", "--config", &at("kafka.toml")], 2, ".properties"),
-        (["serve", "--config", &at("near.toml")], 2, "is it log.segment.bytes?"),
-        (["serve", "--config", &at("list.toml")], 2, "type array"),
+        (["serve", "--config", &at("list.toml")], 2, "log.dirs: expected a string"),
         (["serve", "--config", &at("secure.properties")], 2, "ssl.keystore.location"),
         (["serve", "--config", &at("none.toml")], 2, "none.toml: No such file"),
         (["serve", "--log.dirs", &at("link")], 1, "a link that leads nowhere"),
@@ -78,13 +76,14 @@ fn a_server_properties_of_kafka_starts_it() {
     let file = dir.path().join("server.properties");
     let text = format!(
         "process.roles=broker,controller\nnode.id=7\n\
-         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n\
-         advertised.listeners=PLAINTEXT://localhost:0,CONTROLLER://localhost:9093\n\
-         log.dirs={}\nlog.retention.hours=1\nnum.io.threads=8\n",
+         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\ncontroller.listener.names=CONTROLLER\n\
+         advertised.listeners=PLAINTEXT://localhost:0,CONTROLLER://localhost:0\n\
+         log.dirs={}\nlog.retention.hours=1\nnum.io.threads=8\nlog.segment.byte=1\n",
         data.display()
     );
     std::fs::write(&file, text).unwrap();
-    let args = ["--config", file.to_str().unwrap(), "--num.partitions", "3"];
+    let args =
+        ["--config", file.to_str().unwrap(), "--num.partitions", "3", "--log.roll.hours", "2"];
     let mut child = weir(&args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -95,13 +94,15 @@ fn a_server_properties_of_kafka_starts_it() {
     runtime::process::terminate(child.id());
     assert!(child.wait().unwrap().success());
     let described = String::from_utf8(described.stdout).unwrap();
-    for (name, value) in [("log.retention.ms", "3600000"), ("num.partitions", "3")] {
+    for (name, value) in
+        [("log.retention.ms", "3600000"), ("log.roll.ms", "7200000"), ("num.partitions", "3")]
+    {
         let row = described.lines().find(|line| line.starts_with(name));
         assert!(row.is_some_and(|row| row.contains(value)), "{described}");
     }
     let mut said = String::new();
     child.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("ignored: num.io.threads, process.roles"), "{said}");
+    assert!(said.contains("mean log.segment.bytes?") && !said.contains("num.io.threads"), "{said}");
     assert!(data.join("superblock.0").exists());
 }
 

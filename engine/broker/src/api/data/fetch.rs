@@ -113,7 +113,8 @@ async fn serve(
     let open = shard.requests.open(0);
     let mut share = shard.take_share();
     let mut moved = None;
-    let bytes_asked = usize::try_from(fetch.max_bytes).unwrap_or(0);
+    let bytes_asked = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
+    let bytes_asked = usize::try_from(bytes_asked).unwrap_or(0);
     // Of what was read; from the answer on it is the connection's.
     let held = shard.answer_memory.hold();
     let mut stale = Stale { own: true, others: true };

@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     let rights = groups.rights(request);
     let mut wanted = asked.subscribed_topic_names.iter().flatten();
     let sees_all = wanted.try_for_each(|name| rights.topic(Operation::Describe, name));
-    let is_on = groups.image().check_feature(CONSUMER_GROUPS);
+    let is_on = groups.check_protocol(CONSUMER_GROUPS);
     if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)).and(sees_all) {
         return Ok(ConsumerGroupHeartbeatResponse {
             error_code: error.code(),

@@ -24,7 +24,7 @@ pub(crate) async fn handle(
     let asked = read::<StreamsGroupHeartbeatRequest>(request)?;
     let rights = groups.rights(request);
     let parts = asked.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let is_on = groups.image().check_feature(STREAMS_GROUPS);
+    let is_on = groups.check_protocol(STREAMS_GROUPS);
     let may = is_on.and(rights.group(Operation::Read, &asked.group_id));
     if let Err(error) = may.and_then(|()| rights.see_topics(parts.flat_map(Subtopology::topics))) {
         return Ok(StreamsGroupHeartbeatResponse {

@@ -13,9 +13,6 @@ use wire::messages::{
     TopicPartitionsPartition, TopicPartitionsTopicResponse,
 };
 
-/// Kafka's `max.request.partition.size.limit`.
-const PARTITIONS_MAX: i32 = 2000;
-
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
@@ -35,7 +32,8 @@ pub(crate) async fn handle(
         return Ok(response);
     }
     let from = asked.cursor.as_ref().map(|c| (c.topic_name.as_str(), c.partition_index.max(0)));
-    let mut left = asked.response_partition_limit.clamp(1, PARTITIONS_MAX);
+    let mut left =
+        asked.response_partition_limit.clamp(1, topics.node().config.described_partitions_max);
     let mut response = DescribeTopicPartitionsResponse::default();
     for name in names.into_iter().filter(|name| from.is_none_or(|(first, _)| *name >= first)) {
         let cursor = |partition_index| {

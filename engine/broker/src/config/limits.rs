@@ -1,0 +1,80 @@
+//! The configured limits on connections and fetches.
+
+use crate::config::settings::INT_MAX;
+use crate::config::values::Values;
+use metadata::alterations::PER_IP_OVERRIDES;
+use metadata::topic_settings::address_limits;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::time::Duration;
+
+/// The limits of one listener. The broker-wide limits apply in addition.
+#[derive(Clone, Copy, Debug)]
+pub struct ListenerLimits {
+    /// `listener.name.NAME.max.connections`.
+    pub connections_max: usize,
+    /// `listener.name.NAME.max.connection.creation.rate`.
+    pub connections_per_s_max: usize,
+    /// `connections.max.idle.ms`.
+    pub idle_max: Duration,
+}
+
+/// The sizes and waits of fetches.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchSettings {
+    /// `fetch.max.bytes`.
+    pub response_bytes_max: i32,
+    /// `replica.fetch.response.max.bytes`.
+    pub replica_response_bytes_max: i32,
+    /// `replica.fetch.max.bytes`.
+    pub replica_partition_bytes_max: i32,
+    /// `replica.fetch.min.bytes`.
+    pub replica_bytes_min: i32,
+    /// `replica.fetch.wait.max.ms`, if it is set.
+    pub replica_wait_ms: Option<i32>,
+}
+
+impl Values {
+    pub(super) fn listener_limits(&self, listener: &str) -> ListenerLimits {
+        let own = |name| self.on_listener(listener, name).and_then(|text| text.parse::<i64>().ok());
+        let idle = "connections.max.idle.ms";
+        // A negative value disables the timeout. The cap keeps deadlines within the clock's range.
+        let idle_ms = u64::try_from(own(idle).unwrap_or(self.number(idle))).unwrap_or(u64::MAX);
+        ListenerLimits {
+            connections_max: own("max.connections").unwrap_or(INT_MAX) as usize,
+            connections_per_s_max: own("max.connection.creation.rate").unwrap_or(INT_MAX) as usize,
+            idle_max: Duration::from_millis(idle_ms.min(INT_MAX as u64 * 1000)),
+        }
+    }
+
+    /// A host name limits each of the addresses that it has at startup.
+    pub(super) fn per_ip_overrides(&self) -> Result<BTreeMap<IpAddr, usize>, String> {
+        let mut overrides = BTreeMap::new();
+        let limits = address_limits(self.text(PER_IP_OVERRIDES));
+        for (host, limit) in limits.map_err(|why| format!("{PER_IP_OVERRIDES}: {why}"))? {
+            let addresses = (host, 0).to_socket_addrs().map_err(|error| {
+                format!("{PER_IP_OVERRIDES}: {host} cannot be resolved: {error}; use an IP address")
+            })?;
+            overrides.extend(addresses.map(|address| (address.ip().to_canonical(), limit)));
+        }
+        if overrides.is_empty() && self.number("max.connections.per.ip") == 0 {
+            return Err(format!(
+                "max.connections.per.ip=0 rejects every client; list the allowed addresses in \
+                 {PER_IP_OVERRIDES}"
+            ));
+        }
+        Ok(overrides)
+    }
+
+    pub(super) fn fetch_settings(&self) -> FetchSettings {
+        let (number, wait) = (|name| self.number(name) as i32, "replica.fetch.wait.max.ms");
+        FetchSettings {
+            response_bytes_max: number("fetch.max.bytes"),
+            // A fetch always returns its first batch, so a limit of 0 means the same as 1.
+            replica_response_bytes_max: number("replica.fetch.response.max.bytes").max(1),
+            replica_partition_bytes_max: number("replica.fetch.max.bytes").max(1),
+            replica_bytes_min: number("replica.fetch.min.bytes").max(1),
+            replica_wait_ms: self.set.contains_key(wait).then(|| number(wait)),
+        }
+    }
+}

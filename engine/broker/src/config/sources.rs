@@ -1,0 +1,129 @@
+//! Collects settings from a properties file, a TOML file, flags and `--override`.
+//!
+//! This module knows only the syntax of each form. Its errors never quote a value.
+
+use std::path::Path;
+
+/// A `server.properties` without `listeners` listens on every interface, as in Kafka.
+const KAFKA_LISTENERS: &str = "PLAINTEXT://:9092";
+
+/// One setting as it was given.
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) value: String,
+    /// The start of a message about this entry, such as `server.properties:12: `.
+    pub(super) origin: String,
+}
+
+/// The settings of one start. A later entry overrides an earlier one.
+#[derive(Default)]
+pub struct Sources {
+    pub(super) entries: Vec<Entry>,
+    pub(super) file: Option<String>,
+}
+
+impl Sources {
+    /// Adds the value of a flag.
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.push(name, value, String::new());
+    }
+
+    /// Returns the last value of a setting.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.entries.iter().rfind(|entry| entry.name == name).map(|entry| entry.value.as_str())
+    }
+
+    /// Adds the argument of `--override`.
+    ///
+    /// # Errors
+    /// The argument has no `=`.
+    pub fn add_override(&mut self, text: &str) -> Result<(), String> {
+        let (name, value) = text.split_once('=').ok_or("--override expects NAME=VALUE")?;
+        self.push(name.trim(), value, "--override: ".to_owned());
+        Ok(())
+    }
+
+    /// Adds the content of a configuration file.
+    ///
+    /// # Errors
+    /// The file is malformed.
+    pub fn add_file(&mut self, path: &str, bytes: &[u8]) -> Result<(), String> {
+        self.file = Some(path.to_owned());
+        let utf8 = String::from_utf8_lossy(bytes);
+        let text = utf8.trim_start_matches('\u{feff}');
+        let table = text.parse::<toml::Table>();
+        let is_toml = match Path::new(path).extension().and_then(|extension| extension.to_str()) {
+            Some("toml") => true,
+            Some("properties") => table.is_ok() && looks_like_toml(text),
+            _ => table.is_ok() || looks_like_toml(text),
+        };
+        if !is_toml {
+            let entries = properties::parse(&properties::decode(bytes));
+            self.set("listeners", KAFKA_LISTENERS);
+            for entry in entries.map_err(|why| format!("{path}: {why}"))? {
+                self.push(&entry.name, &entry.value, format!("{path}:{}: ", entry.line));
+            }
+            return Ok(());
+        }
+        if utf8.as_bytes() != bytes {
+            return Err(format!("{path}: a TOML file must be UTF-8; convert it"));
+        }
+        let table = table.map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            let line = 1 + before.filter(|byte| *byte == b'\n').count();
+            format!(
+                "{path}:{line}: this is not valid TOML; quote names and values, as in \
+                 \"log.dirs\" = \"/data\", or give a Kafka file a name that ends in .properties"
+            )
+        })?;
+        self.add_table(path, "", &table)
+    }
+
+    fn add_table(&mut self, path: &str, prefix: &str, table: &toml::Table) -> Result<(), String> {
+        for (key, value) in table {
+            let name = format!("{prefix}{key}");
+            let text = match value {
+                toml::Value::Table(table) => {
+                    self.add_table(path, &format!("{name}."), table)?;
+                    continue;
+                }
+                toml::Value::Array(items) => {
+                    let items: Option<Vec<String>> = items.iter().map(scalar).collect();
+                    items.map(|items| items.join(if name == "super.users" { ";" } else { "," }))
+                }
+                other => scalar(other),
+            };
+            let text = text.ok_or_else(|| {
+                format!(
+                    "{path}: {name}: expected a string, a number, a boolean or an array of them"
+                )
+            })?;
+            self.push(&name, &text, format!("{path}: "));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, name: &str, value: &str, origin: String) {
+        self.entries.push(Entry { name: name.to_owned(), value: value.to_owned(), origin });
+    }
+}
+
+/// A properties file has no table headers, and would keep quotes as part of a value.
+fn looks_like_toml(text: &str) -> bool {
+    let text = text.replace("\\\r\n", "").replace("\\\n", "");
+    text.lines()
+        .map(str::trim)
+        .filter(|line| !line.starts_with('#'))
+        .any(|line| line.splitn(2, '=').any(|side| side.trim_start().starts_with(['"', '\'', '['])))
+}
+
+fn scalar(value: &toml::Value) -> Option<String> {
+    match value {
+        toml::Value::String(text) => Some(text.clone()),
+        toml::Value::Integer(number) => Some(number.to_string()),
+        toml::Value::Boolean(flag) => Some(flag.to_string()),
+        toml::Value::Float(number) => Some(number.to_string()),
+        _ => None,
+    }
+}

@@ -1,0 +1,97 @@
+//! The rules for running a configuration as a standalone broker, which replicates nothing.
+
+use crate::config::roles::{ROLES, SERVERS, TO_CONTROLLERS, VOTERS};
+use crate::config::values::Values;
+use access::ANONYMOUS;
+use std::path::Path;
+use storage::directory::notes::MEMBER_OF;
+use transport::Protocol;
+
+/// The setting with which an operator accepts that a cluster's file runs as one broker.
+pub(super) const STANDALONE: &str = "weir.standalone";
+const DEFAULT_FACTOR: &str = "default.replication.factor";
+const REPLICATION: [&str; 5] = [
+    DEFAULT_FACTOR,
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "share.coordinator.state.topic.replication.factor",
+];
+
+impl Values {
+    /// Removes the settings that make this node part of a cluster.
+    pub(super) fn without_roles(mut self) -> Self {
+        if self.set.remove(ROLES).is_some_and(|roles| !roles.is_empty()) {
+            // The controller listener must not become a listener for clients.
+            let names = "controller.listener.names";
+            self.set.insert(names.to_owned(), self.text(names).to_owned());
+        }
+        self.set.retain(|name, _| name != SERVERS && name != VOTERS);
+        self
+    }
+
+    /// Refuses to store one replica where the configuration asks for more.
+    pub(super) fn check_standalone(&self) -> Result<(), String> {
+        let is_accepted = self.flag(STANDALONE)
+            || self.flag("weir.clamp.replication.factor")
+            || !self.text("weir.shadow.of").is_empty();
+        let asks = |name: &&str| self.set.contains_key(*name) && self.number(name) > 1;
+        let zookeeper = if self.names_zookeeper { " (zookeeper.connect is not used)" } else { "" };
+        for name in REPLICATION.into_iter().filter(asks) {
+            let cause = format!(
+                "{name}={} asks for replication, but this broker is standalone{zookeeper}",
+                self.text(name)
+            );
+            if !is_accepted && (self.names_zookeeper || name == DEFAULT_FACTOR) {
+                return Err(format!(
+                    "{cause}; set {ROLES} and {SERVERS} to form a cluster, or set \
+                     {STANDALONE}=true to keep one replica of each partition"
+                ));
+            }
+            self.warn(format!("{cause} and keeps one replica of each partition."));
+        }
+        if self.names_zookeeper {
+            self.warn(format!(
+                "zookeeper.connect is not used, so this broker is standalone. To form a cluster, \
+                 set {ROLES} and {SERVERS}."
+            ));
+        }
+        Ok(())
+    }
+
+    fn has_file(&self, name: &str) -> bool {
+        self.list("log.dirs").iter().any(|dir| Path::new(dir).join(name).exists())
+    }
+
+    /// Whether this combined node is its own quorum, and has not formed a cluster yet.
+    pub(super) fn may_stay_standalone(&self) -> bool {
+        self.roles().is_ok_and(|roles| roles.broker && roles.controller)
+            && self.is_sole_controller()
+            && !self.has_file(MEMBER_OF)
+    }
+
+    /// Whether a broker has used the log directories before.
+    pub(super) fn has_data(&self) -> bool {
+        self.has_file("superblock.0") || self.has_file("superblock.1")
+    }
+
+    /// Why a single node cannot work as a cluster, although it works as a standalone broker.
+    pub(super) fn cluster_obstacle(&self) -> Option<String> {
+        if !self.text("weir.shadow.of").is_empty() || self.flag("weir.shards.as.brokers") {
+            return Some(
+                "weir.shadow.of and weir.shards.as.brokers need a standalone broker".into(),
+            );
+        }
+        let name = self.controller_listener_name();
+        let protocol = *self.protocols(true).ok()?.get(&name)?;
+        let principal = match protocol {
+            Protocol::Plaintext => ANONYMOUS.to_owned(),
+            Protocol::Ssl => return None,
+            _ => self.client_security(&name, protocol, TO_CONTROLLERS).ok()?.principal(),
+        };
+        let guard = self.guard().ok()??;
+        (!guard.allows_unless_told && !guard.super_users.contains(&principal)).then(|| {
+            format!("it connects to its own controller as {principal}, which super.users lacks")
+        })
+    }
+}

@@ -1,0 +1,32 @@
+//! Creates the initial SCRAM users of a standalone broker, once. In a cluster, the controller does.
+
+use crate::metadata::topics::secure;
+use crate::observe::logging::warning;
+use crate::shard::shard::Shard;
+use std::path::Path;
+use std::rc::Rc;
+use storage::directory::notes::{self, INITIAL_USERS_CREATED};
+
+/// Logs a failure and goes on, because a broker with a full disk must still start.
+pub(crate) async fn create_initial_users(shard: &Rc<Shard>) {
+    let has_users = shard.node.config.initial_users.credentials().next().is_some();
+    if has_users
+        && !shard.node.is_member()
+        && let Err(why) = create(shard).await
+    {
+        warning!("The initial SCRAM users were not created: {why}");
+    }
+}
+
+async fn create(shard: &Rc<Shard>) -> Result<(), String> {
+    let users = shard.node.config.initial_users.clone();
+    let dirs: Vec<&Path> = shard.node.dirs.iter().map(|dir| dir.path.as_path()).collect();
+    let noted = notes::noted(&dirs, INITIAL_USERS_CREATED).await;
+    if noted.map_err(|error| error.to_string())?.is_some() {
+        let all_exist = shard.image().secured.missing_users(&users).is_empty();
+        let remedy = || "they are created only once; run `weir user set`".to_owned();
+        return all_exist.then_some(()).ok_or_else(remedy);
+    }
+    secure(shard, move |known| (known.missing_users(&users), ())).await.map_err(|(_, why)| why)?;
+    notes::put(&dirs, INITIAL_USERS_CREATED, "").await.map_err(|error| error.to_string())
+}

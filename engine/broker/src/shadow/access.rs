@@ -1,0 +1,148 @@
+//! Copies the ACLs and SCRAM users of the source cluster, and reports what it cannot read.
+
+use crate::metadata::topics::{fresh_id_of_rule, secure};
+use crate::observe::logging::warning;
+use crate::shadow::metadata_log::SourceLog;
+use crate::shard::shard::Shard;
+use access::acl::Acl;
+use client::Cluster;
+use metadata::secured::{Secured, acl_record};
+use model::{ErrorCode, TopicId};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use wire::messages::{
+    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+};
+use wire::metadata_records::{MetadataRecord, RemoveAccessControlEntryRecord};
+
+/// The id of a copied ACL starts with these bytes. ACLs that were created on the shadow are kept.
+const COPIED: &[u8; 6] = b"shadow";
+/// The value of an ACL filter field that matches everything.
+const ANY: i8 = 1;
+/// A warning lists at most this many users.
+const NAMES_MAX: usize = 20;
+
+/// The state of the copy between two rounds.
+#[derive(Default)]
+pub(super) struct AccessCopy {
+    log: SourceLog,
+    /// The last warning about ACLs and about users. A warning is logged only when it changes.
+    warnings: [Option<String>; 2],
+}
+
+impl AccessCopy {
+    /// Runs one round.
+    ///
+    /// # Errors
+    /// The source is unreachable, or the shadow would serve records that the source protects.
+    pub(super) async fn sync(
+        &mut self,
+        shard: &Rc<Shard>,
+        cluster: &mut Cluster,
+        cluster_id: &str,
+    ) -> Result<(), String> {
+        let has_authorizer = shard.node.config.guard.is_some();
+        if shard.id() != 0 && has_authorizer {
+            return Ok(());
+        }
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let response: DescribeAclsResponse = cluster.ask(&request).await?;
+        let acls = match ErrorCode::from_code(response.error_code) {
+            ErrorCode::SecurityDisabled => Ok(()),
+            _ if !has_authorizer => {
+                return Err("the source has an authorizer, and this broker would serve its \
+                    records to every client; set authorizer.class.name=StandardAuthorizer"
+                    .to_owned());
+            }
+            ErrorCode::None => {
+                let wanted = acls_of(&response)?;
+                let stored = secure(shard, move |known| (acl_changes(known, &wanted), ())).await;
+                stored.map_err(|(_, why)| why)?;
+                Ok(())
+            }
+            error => Err(format!(
+                "The shadow cannot copy the source's ACLs ({}). Grant its principal Describe on the \
+                 source cluster, or create them here with `weir acl`.",
+                error.name()
+            )),
+        };
+        if shard.id() == 0 {
+            let users = self.sync_users(shard, cluster, cluster_id).await;
+            for (last, current) in self.warnings.iter_mut().zip([acls.err(), users.err()]) {
+                if let Some(text) = current.as_ref().filter(|_| *last != current) {
+                    warning!("{text}");
+                }
+                *last = current;
+            }
+        }
+        Ok(())
+    }
+
+    /// Brokers never return SCRAM credentials, so only the metadata log can provide them.
+    async fn sync_users(
+        &mut self,
+        shard: &Rc<Shard>,
+        cluster: &mut Cluster,
+        cluster_id: &str,
+    ) -> Result<(), String> {
+        let failed =
+            |why: String| format!("The shadow cannot copy the source's SCRAM users: {why}");
+        let of = shard.node.config.shadow.as_ref().expect("only a shadow copies");
+        if !of.controllers.is_empty() {
+            let wanted = self.log.read(of, cluster_id).await.map_err(failed)?;
+            let stored = secure(shard, move |known| (known.user_changes(&wanted), ())).await;
+            return stored.map_err(|(_, why)| failed(why));
+        }
+        let request = DescribeUserScramCredentialsRequest { users: None };
+        let response: DescribeUserScramCredentialsResponse =
+            cluster.ask(&request).await.map_err(failed)?;
+        let image = shard.image();
+        let names = response.results.iter().map(|result| result.user.as_str());
+        let missing: Vec<&str> = names.filter(|name| !image.secured.has_user(name)).collect();
+        let cause = match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None if missing.is_empty() => return Ok(()),
+            ErrorCode::None => {
+                let listed = missing[..missing.len().min(NAMES_MAX)].join(", ");
+                format!("brokers do not return credentials ({} missing: {listed})", missing.len())
+            }
+            error => error.name(),
+        };
+        Err(failed(format!(
+            "{cause}. Set weir.shadow.controllers, or create the users here with `weir user set`."
+        )))
+    }
+}
+
+fn acls_of(response: &DescribeAclsResponse) -> Result<BTreeSet<Acl>, String> {
+    let acls = response.resources.iter().flat_map(|on| {
+        let resource = (on.resource_type, on.pattern_type, on.resource_name.as_str());
+        on.acls.iter().map(move |acl| {
+            Acl::stored(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
+        })
+    });
+    acls.collect::<Result<_, _>>().map_err(|why| format!("the source has an unknown ACL: {why}"))
+}
+
+fn acl_changes(known: &Secured, wanted: &BTreeSet<Acl>) -> Vec<MetadataRecord> {
+    let stale =
+        known.acls.iter().filter(|(id, acl)| id.starts_with(COPIED) && !wanted.contains(acl));
+    let removed = stale.map(|(id, _)| {
+        let id = TopicId(*id);
+        MetadataRecord::RemoveAccessControlEntryRecord(RemoveAccessControlEntryRecord { id })
+    });
+    let added = wanted.iter().filter(|acl| !known.acls.has(acl)).map(|acl| {
+        let mut id = fresh_id_of_rule();
+        id.0[..COPIED.len()].copy_from_slice(COPIED);
+        acl_record(id, acl)
+    });
+    removed.chain(added).collect()
+}

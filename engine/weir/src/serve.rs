@@ -1,0 +1,150 @@
+//! `weir serve`: turns the command line into a configuration, and runs the broker.
+
+use broker::config::{Config, Kind, SETTINGS, Sources, is_known};
+use broker::observe::logging;
+use broker::server;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use model::text::printable;
+use std::ffi::OsString;
+use std::io::Write;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+const SERVERS: &str = "controller.quorum.bootstrap.servers";
+const INITIAL_USERS: &str = "weir.initial.scram.users";
+
+pub(crate) fn command() -> Command {
+    let option = |name: &'static str, value: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name(value).help(help)
+    };
+    let options = [
+        option("config", "FILE", "Kafka's server.properties, or TOML with the same names"),
+        option("override", "NAME=VALUE", "Set any setting; wins over flags and the file")
+            .action(ArgAction::Append),
+        option("join", "HOST:PORT[,...]", "Join the cluster of these controllers; needs --node.id")
+            .conflicts_with(SERVERS),
+        option(
+            "add-scram",
+            "USER",
+            "Create a first user: SCRAM-SHA-512=[name=NAME,password=SECRET]",
+        )
+        .action(ArgAction::Append),
+    ];
+    let settings = SETTINGS.iter().map(|setting| {
+        let help = match setting.default {
+            "" => setting.about.to_owned(),
+            default => format!("{} [default: {default}]", setting.about),
+        };
+        Arg::new(setting.name)
+            .long(setting.name)
+            .visible_aliases(setting.alias)
+            .value_name(setting.kind.value_name())
+            .allow_negative_numbers(true)
+            .allow_hyphen_values(matches!(setting.kind, Kind::Secret(_)))
+            .help(help)
+    });
+    Command::new("serve").about("Run a broker").args(options).args(settings)
+}
+
+/// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as overrides.
+pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
+    if args.get(1).is_none_or(|command| command != "serve") {
+        return args;
+    }
+    let is_unlisted = |flag: &&str| {
+        let name = flag.split_once('=').map_or(*flag, |(name, _)| name);
+        is_known(name) && SETTINGS.iter().all(|one| one.name != name && one.alias != Some(name))
+    };
+    let (mut rewritten, mut args) = (Vec::new(), args.into_iter().peekable());
+    while let Some(arg) = args.next() {
+        let flag = arg.to_str().and_then(|text| text.strip_prefix("--")).filter(is_unlisted);
+        let Some(flag) = flag else {
+            rewritten.push(arg);
+            continue;
+        };
+        let mut entry = OsString::from(format!("--override={flag}"));
+        // A PEM value starts with five hyphens, and a flag with exactly two.
+        let is_value =
+            |next: &OsString| !matches!(next.as_encoded_bytes(), [b'-', b'-', b'a'..=b'z', ..]);
+        if let Some(value) = args.next_if(|next| !flag.contains('=') && is_value(next)) {
+            entry.extend(["=".into(), value]);
+        }
+        rewritten.push(entry);
+    }
+    rewritten
+}
+
+pub(crate) fn run(args: &ArgMatches) -> ExitCode {
+    let fail = |code: u8, why: &str| {
+        let _ = writeln!(std::io::stderr(), "weir: {}", printable(why));
+        ExitCode::from(code)
+    };
+    let mut config = match sources_of(args).and_then(|sources| Config::read(&sources)) {
+        Ok(config) => config,
+        Err(why) => return fail(2, &why),
+    };
+    config.warnings.extend(unread_environment());
+    let ready = |addresses: &[SocketAddr], metrics: Option<SocketAddr>| {
+        let mut out = std::io::stdout();
+        for address in addresses {
+            let _ = writeln!(out, "listening on {address}");
+        }
+        if let Some(metrics) = metrics {
+            let _ = writeln!(out, "metrics at http://{metrics}/metrics");
+        }
+        let _ = out.flush();
+    };
+    let result = server::run(config, Box::new(ready));
+    logging::flush();
+    result.map_or_else(|why| fail(1, &why), |()| ExitCode::SUCCESS)
+}
+
+fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
+    let mut sources = Sources::default();
+    let join = args.get_one::<String>("join");
+    if join.is_some() {
+        sources.set("process.roles", "broker");
+        sources.set("controller.quorum.auto.join.enable", "true");
+    }
+    if let Some(path) = args.get_one::<String>("config") {
+        sources
+            .add_file(path, &std::fs::read(path).map_err(|error| format!("{path}: {error}"))?)?;
+    }
+    for setting in SETTINGS {
+        if let Some(value) = args.get_one::<String>(setting.name) {
+            sources.set(setting.name, value);
+        }
+    }
+    for text in args.get_many::<String>("override").into_iter().flatten() {
+        sources.add_override(text)?;
+    }
+    for user in args.get_many::<String>("add-scram").into_iter().flatten() {
+        let users = format!("{user},{}", sources.get(INITIAL_USERS).unwrap_or_default());
+        sources.set(INITIAL_USERS, &users);
+    }
+    if let Some(controllers) = join {
+        if sources.get("node.id").or(sources.get("broker.id")).is_none() {
+            return Err("--join needs --node.id, with an id that the cluster does not use".into());
+        }
+        if sources.get("controller.quorum.voters").is_some() {
+            return Err(
+                "--join and controller.quorum.voters both name controllers; remove one".into()
+            );
+        }
+        sources.set(SERVERS, controllers);
+    }
+    Ok(sources)
+}
+
+/// Kafka's container images turn `KAFKA_*` variables into settings, and users expect that here.
+fn unread_environment() -> Option<String> {
+    let is_setting = |variable: &String| {
+        let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"));
+        name.is_some_and(|name| is_known(&name.to_ascii_lowercase().replace('_', ".")))
+    };
+    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    let names = variables.filter(is_setting).collect::<Vec<_>>().join(", ");
+    (!names.is_empty()).then(|| {
+        format!("These environment variables are not read as settings; use --override: {names}")
+    })
+}
