@@ -3,7 +3,7 @@
 use crate::steps::{self, Done, works};
 
 /// A shell command that succeeds if the prerequisite is present, and its Debian package.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 12] = [
     ("command -v mkfs.ext4", "e2fsprogs"),
     ("command -v mkfs.xfs", "xfsprogs"),
     ("command -v mkfs.btrfs", "btrfs-progs"),
@@ -12,6 +12,7 @@ const PACKAGES: [(&str, &str); 11] = [
     ("command -v kcat", "kcat"),
     ("command -v kill && env kill -0 $$", "procps"),
     ("command -v openssl", "openssl"),
+    ("command -v keytool", "default-jre-headless"),
     ("command -v npm", "npm"),
     ("command -v valgrind", "valgrind"),
     ("python3 -c 'import ensurepip'", "python3-venv"),
