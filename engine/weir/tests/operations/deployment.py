@@ -126,6 +126,7 @@ def fixture(name):
 def produce(client, topic, value):
     """Returns the name of the error, if there is one."""
     producer, errors = Producer(client | {"message.max.bytes": 10**9}), []
+    producer.list_topics(timeout=180)
     producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(180) == 0
     return errors[0] and errors[0].name()
