@@ -3,23 +3,17 @@
 //! In: sockets. Out: sockets. Never: policy (it asks the rooms).
 #![forbid(unsafe_code)]
 
-mod acceptor;
 mod api;
 mod cluster;
 pub mod config;
 mod coordinators;
-mod copying;
-mod fetching;
-mod found;
-mod lost_tail;
-mod machine;
+mod fetch;
 mod metadata;
 mod network;
 pub mod observe;
 mod partitions;
+mod replication;
 pub mod server;
 mod shadow;
 mod shard;
-mod sharing;
-mod sizing;
-mod steering;
+mod share_groups;

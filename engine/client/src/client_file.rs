@@ -1,6 +1,6 @@
 //! The reader of client configurations, with the names of the Java client or of librdkafka.
 
-use access::jaas::Login;
+use auth::jaas::Login;
 use properties::{Entry, JAAS_FILE, is_setting_name, resolve_placeholders, trim};
 use std::collections::BTreeMap;
 

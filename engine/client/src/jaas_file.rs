@@ -1,6 +1,6 @@
 //! The JAAS file that a broker or a client uses when `sasl.jaas.config` is not set.
 
-use access::jaas::{Login, read_file};
+use auth::jaas::{Login, read_file};
 use properties::{JAAS_FILE, system_property};
 use std::collections::BTreeMap;
 

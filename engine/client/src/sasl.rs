@@ -1,6 +1,6 @@
 //! SASL as Kafka's clients speak it: PLAIN, SCRAM (RFC 5802) and OAUTHBEARER (RFC 7628). Messages only, nothing is sent.
 
-use access::scram::{Hash, ITERATIONS, attribute, escaped};
+use auth::scram::{Hash, ITERATIONS, attribute, escaped};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;

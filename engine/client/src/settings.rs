@@ -5,8 +5,8 @@ use crate::http::post_json;
 use crate::jaas_file::jaas_section;
 use crate::sasl::Credentials;
 use crate::tokens::Tokens;
-use access::jaas::Login;
-use access::scram::Hash;
+use auth::jaas::Login;
+use auth::scram::Hash;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustls::ClientConfig;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Renewed;
+use transport::Reloadable;
 use transport::tls::client_config;
 
 /// What every connection of a client is opened with. Copies share it.
@@ -62,7 +62,7 @@ impl FromStr for CommandConfig {
 /// TLS and SASL, as far as a cluster wants them.
 #[derive(Default)]
 pub struct Security {
-    tls: Option<Renewed<ClientConfig>>,
+    tls: Option<Reloadable<ClientConfig>>,
     pub(crate) login: Option<(&'static str, Known)>,
 }
 
@@ -158,7 +158,7 @@ impl Security {
             }
         };
         Ok(Self {
-            tls: has_tls.then(|| Renewed::new(properties, client_config)).transpose()?,
+            tls: has_tls.then(|| Reloadable::new(properties, client_config)).transpose()?,
             login: has_sasl.then(|| login_of(properties)).transpose()?,
         })
     }

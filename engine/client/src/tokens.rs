@@ -1,7 +1,7 @@
 //! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
 
 use crate::http::post_form;
-use access::jaas::Login;
+use auth::jaas::Login;
 use base64::Engine as _;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use model::text::redacted;

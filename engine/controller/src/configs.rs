@@ -6,7 +6,7 @@ use metadata::alterations::{
     self, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes, check_whole,
 };
 use metadata::changes::{Refusal, change_settings};
-use metadata::in_force::SettingValues;
+use metadata::effective_config::SettingValues;
 use metadata::{group_settings, topic_settings};
 use model::ErrorCode;
 use std::collections::BTreeSet;

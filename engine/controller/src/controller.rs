@@ -2,10 +2,10 @@
 
 use crate::state::State;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use metadata::effective_config::SettingValues;
 use metadata::features::{
     CONSUMER_GROUPS, ELIGIBLE_LEADERS, METADATA_VERSION, SHARE_GROUPS, STREAMS_GROUPS,
 };
-use metadata::in_force::SettingValues;
 use metadata::topic_settings;
 use std::collections::BTreeMap;
 use wire::metadata_records::{

@@ -10,12 +10,12 @@ mod controller;
 mod directories;
 mod election;
 mod features;
-mod in_sync;
+mod isr;
 mod partition_change;
 mod placement;
 mod reassignments;
 mod registration;
-mod secured;
+mod security;
 pub mod state;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,8 @@
 //! All that a metadata log says, kept as records: decisions rest on it, and a snapshot is it written anew.
 
-use metadata::begun::Begun;
-use metadata::in_force::SettingValues;
-use metadata::secured::Secured;
+use metadata::effective_config::SettingValues;
+use metadata::security::SecurityMetadata;
+use metadata::transactions::Begun;
 use model::TopicId;
 use std::collections::BTreeMap;
 use wire::metadata_records::{
@@ -45,7 +45,7 @@ pub struct State {
     pub next_producer_id: i64,
     pub(crate) controllers: BTreeMap<i32, RegisterControllerRecord>,
     /// Who may log in, and do what.
-    pub secured: Secured,
+    pub secured: SecurityMetadata,
     /// What other controllers have written of tokens, in order.
     others: Vec<(u32, Vec<u8>)>,
     begun: Begun,

@@ -2,7 +2,7 @@
 
 use crate::partition_change::RECOVERING;
 use crate::{Controller, Defaults};
-use metadata::in_force::SettingValues;
+use metadata::effective_config::SettingValues;
 use model::{ErrorCode, TopicId};
 use wire::messages::*;
 use wire::metadata_records::PartitionRecord;

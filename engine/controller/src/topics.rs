@@ -5,7 +5,7 @@ use crate::partition_change::Change;
 use crate::state::{NOBODY, Topic};
 use metadata::alterations::RESOURCE_TOPIC;
 use metadata::changes::{Refusal, check_likeness, exists};
-use metadata::in_force::SettingValues;
+use metadata::effective_config::SettingValues;
 use metadata::new_topics;
 use metadata::topic_settings::is_internal;
 use model::limits::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX};

@@ -1,8 +1,8 @@
 //! How requests change settings: the rules that hold whoever decides, a node of its own or a controller.
 
 use crate::changes::Refusal;
+use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::group_settings;
-use crate::in_force::{InForce, SettingValues};
 use crate::topic_settings::{self, Kind, TOPIC_SETTINGS, TopicSetting};
 use model::limits::SETTING_BYTES_MAX;
 use model::{ErrorCode, ids};
@@ -267,7 +267,7 @@ pub fn apply(
         operation @ (APPEND | SUBTRACT) => {
             let before = match set.get(name) {
                 Some(value) => value.clone(),
-                None => InForce { on_topic: set, on_broker }.value_of(setting).value,
+                None => EffectiveConfig { on_topic: set, on_broker }.value_of(setting).value,
             };
             let asked = change.value.clone().unwrap_or_default();
             let asked: Vec<&str> = asked.split(',').map(str::trim).collect();

@@ -1,7 +1,7 @@
 //! Changes of topics, as they are decided: what there is before, what there is after, or why not.
 
+use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::image::{MetadataImage, TopicImage};
-use crate::in_force::{InForce, SettingValues};
 use model::limits::PARTITIONS_MAX;
 use model::{ErrorCode, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -176,7 +176,7 @@ pub fn change_settings(
 ) -> Result<(), Refusal> {
     let before = set.get("cleanup.policy").cloned();
     change(set)?;
-    let in_force = InForce { on_topic: set, on_broker };
+    let in_force = EffectiveConfig { on_topic: set, on_broker };
     in_force.check_together().map_err(|why| (ErrorCode::InvalidConfig, why))?;
     if is_internal && set.get("cleanup.policy") != before.as_ref() {
         let why = "an internal topic's cleanup.policy stays as it is";

@@ -3,10 +3,10 @@
 //! Records are applied in their order, and only once they are committed. What stands between the begin and the end of a
 //! metadata transaction counts at its end, or never (KIP-868).
 
-use crate::begun::Begun;
-use crate::in_force::SettingValues;
-use crate::placed::{BrokerImage, PartitionImage};
-use crate::secured::Secured;
+use crate::assignment::{BrokerImage, PartitionImage};
+use crate::effective_config::SettingValues;
+use crate::security::SecurityMetadata;
+use crate::transactions::Begun;
 use model::{BrokerId, LeaderEpoch, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub struct Cluster {
     /// Levels that hold for all.
     pub features: BTreeMap<String, i16>,
     /// Who may log in, and do what.
-    pub secured: Arc<Secured>,
+    pub secured: Arc<SecurityMetadata>,
     begun: Begun,
 }
 

@@ -2,7 +2,7 @@
 //! A change takes effect with the next image.
 
 use crate::duration::duration_ms;
-use crate::in_force::{InForce, SettingValues};
+use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::topic_settings::{Kind, TopicSetting};
 use model::limits::SETTING_BYTES_MAX;
 use std::cmp::Ordering;
@@ -224,7 +224,7 @@ pub struct DeadLetterQueue {
 
 /// The value in force of a group's setting.
 fn text(on_group: &SettingValues, on_broker: &SettingValues, name: &str) -> String {
-    let in_force = InForce { on_topic: on_group, on_broker };
+    let in_force = EffectiveConfig { on_topic: on_group, on_broker };
     in_force.value_of(setting(name).expect("a declared setting")).value
 }
 

@@ -1,10 +1,12 @@
 //! What every shard knows of the cluster: topics by name and id. Replaced as a whole.
 
+pub use crate::assignment::{BrokerImage, NOBODY, PartitionImage};
 use crate::cluster::Cluster;
-pub use crate::placed::{BrokerImage, NOBODY, PartitionImage};
 
-use crate::in_force::{CompactionRules, Flushing, InForce, SettingValues, WriteRules};
-use crate::secured::Secured;
+use crate::effective_config::{
+    CompactionRules, EffectiveConfig, Flushing, SettingValues, WriteRules,
+};
+use crate::security::SecurityMetadata;
 use crate::throttled::ThrottledReplicas;
 use crate::topic_settings::{self, TOPIC_SETTINGS, is_internal};
 use model::{
@@ -94,7 +96,7 @@ impl TopicImage {
         on_broker: &SettingValues,
         partitions: Box<[PartitionImage]>,
     ) -> Self {
-        let in_force = InForce { on_topic: settings, on_broker };
+        let in_force = EffectiveConfig { on_topic: settings, on_broker };
         let throttled = |name: &str| match settings.get(name) {
             Some(value) => ThrottledReplicas::read(value),
             None => ThrottledReplicas::None,
@@ -169,7 +171,7 @@ pub struct MetadataImage {
     /// What is set on all brokers while they run.
     pub on_all_brokers: SettingValues,
     /// Who may log in, and do what.
-    pub secured: Arc<Secured>,
+    pub secured: Arc<SecurityMetadata>,
     /// What is set on this broker, by the cluster, too; only of a cluster.
     on_broker: SettingValues,
 }
@@ -264,7 +266,7 @@ impl MetadataImage {
     pub fn new(
         topics: &[Topic],
         groups: &BTreeMap<String, SettingValues>,
-        secured: Arc<Secured>,
+        secured: Arc<SecurityMetadata>,
         on_broker: &SettingValues,
         node: OneNode,
         before: &Self,

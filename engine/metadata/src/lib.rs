@@ -4,20 +4,20 @@
 #![forbid(unsafe_code)]
 
 pub mod alterations;
-pub mod begun;
+mod assignment;
+pub mod authorization;
 pub mod changes;
 pub mod cluster;
 mod duration;
+pub mod effective_config;
 pub mod features;
 pub mod group_settings;
 pub mod image;
-pub mod in_force;
 pub mod log;
 pub mod new_topics;
-pub mod permitted;
-mod placed;
 pub mod quotas;
-pub mod secured;
-pub mod secured_changes;
+pub mod security;
+pub mod security_changes;
 pub mod throttled;
 pub mod topic_settings;
+pub mod transactions;

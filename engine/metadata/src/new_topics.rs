@@ -1,7 +1,7 @@
 //! What is set on a topic that is to be made: read from the request, and told in the answer (KIP-525).
 
 use crate::changes::Refusal;
-use crate::in_force::{InForce, SettingValues};
+use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::topic_settings::{self, TOPIC_SETTINGS};
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -26,14 +26,14 @@ pub fn settings_of(
         let value = topic_settings::read(name, value).map_err(invalid)?;
         settings.insert(name.clone(), value);
     }
-    InForce { on_topic: &settings, on_broker }.check_together().map_err(invalid)?;
+    EffectiveConfig { on_topic: &settings, on_broker }.check_together().map_err(invalid)?;
     Ok(settings)
 }
 
 /// All settings of a new topic, as its maker is told.
 #[must_use]
 pub fn told(set: &SettingValues, on_broker: &SettingValues) -> Vec<CreatableTopicConfigResult> {
-    let in_force = InForce { on_topic: set, on_broker };
+    let in_force = EffectiveConfig { on_topic: set, on_broker };
     let entry = |setting| {
         let value = in_force.value_of(setting);
         CreatableTopicConfigResult {

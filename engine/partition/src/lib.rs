@@ -6,12 +6,12 @@
 
 mod acks;
 mod follower;
-mod in_sync;
+mod isr;
 pub mod leader;
 mod producers;
 
 pub use acks::{Acks, Answer, Demand, Durability, Replication};
 pub use follower::{Follower, GAP_MAX, Jump, Manner, Mend, Position, Take};
-pub use in_sync::{Decision, InSyncReplicas, LOOKS_UNTIL_SLOW, NotCounted, Placement, Proposal};
+pub use isr::{Decision, InSyncReplicas, LOOKS_UNTIL_SLOW, NotCounted, Placement, Proposal};
 pub use leader::{Advanced, FetchError, Leader, Level};
-pub use producers::{Aborted, Admission, KnownBatch, Producers, Proof, ShownProducer};
+pub use producers::{Aborted, Admission, KnownBatch, Producers, ShownProducer, VerificationGuard};

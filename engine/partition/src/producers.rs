@@ -68,7 +68,7 @@ pub struct ShownProducer {
 
 /// Says that the coordinator was asked about a producer's transaction, and no marker came since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Proof(u64);
+pub struct VerificationGuard(u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
@@ -146,7 +146,7 @@ pub struct Producers {
     /// See `unsure`.
     unsure: Option<Range<Offset>>,
     /// Who asks its coordinator just now, and since when.
-    proofs: BTreeMap<ProducerId, (Proof, i64)>,
+    proofs: BTreeMap<ProducerId, (VerificationGuard, i64)>,
     next_proof: u64,
     undo: VecDeque<Undo>,
     changes: u64,
@@ -161,7 +161,7 @@ impl Producers {
     pub fn admit(
         &self,
         batch: RecordBatch<'_>,
-        proof: Option<Proof>,
+        proof: Option<VerificationGuard>,
     ) -> Result<Admission, ErrorCode> {
         let Some(Producer { id, epoch }) = batch.producer() else { return Ok(Admission::New) };
         let entry = self.entries.get(&id);
@@ -211,7 +211,7 @@ impl Producers {
     pub fn admit_transactional(
         &self,
         producer: Producer,
-        proof: Option<Proof>,
+        proof: Option<VerificationGuard>,
     ) -> Result<(), ErrorCode> {
         let entry = self.entries.get(&producer.id);
         if entry.is_some_and(|entry| producer.epoch < entry.epoch) {
@@ -224,7 +224,7 @@ impl Producers {
         }
     }
 
-    fn proof_of(&self, id: ProducerId) -> Option<Proof> {
+    fn proof_of(&self, id: ProducerId) -> Option<VerificationGuard> {
         self.proofs.get(&id).map(|(proof, _)| *proof)
     }
 
@@ -237,7 +237,7 @@ impl Producers {
 
     /// The coordinator is about to be asked whether a transaction of this producer takes the
     /// partition in. A marker that comes before the answer makes the answer worth nothing.
-    pub fn begin_proof(&mut self, id: ProducerId, now_ms: i64) -> Proof {
+    pub fn begin_proof(&mut self, id: ProducerId, now_ms: i64) -> VerificationGuard {
         if self.proofs.len() >= PROOFS_MAX {
             // Ids cost a client nothing: whoever waits for so long has gone.
             self.proofs.retain(|_, (_, since)| now_ms.saturating_sub(*since) < PROOF_MS);
@@ -245,7 +245,7 @@ impl Producers {
                 self.proofs.clear();
             }
         }
-        let next = Proof(self.next_proof);
+        let next = VerificationGuard(self.next_proof);
         let (proof, _) = *self.proofs.entry(id).or_insert((next, now_ms));
         self.next_proof += u64::from(proof == next);
         assert!(self.proofs.len() <= PROOFS_MAX, "proofs are bounded");
@@ -647,7 +647,11 @@ mod tests {
     }
 
     impl Rig {
-        fn append(&mut self, bytes: &[u8], proof: Option<Proof>) -> Result<Admission, ErrorCode> {
+        fn append(
+            &mut self,
+            bytes: &[u8],
+            proof: Option<VerificationGuard>,
+        ) -> Result<Admission, ErrorCode> {
             let (batch, _) = RecordBatch::split_first(bytes).unwrap();
             let admission = self.producers.admit(batch, proof)?;
             if admission == Admission::New {

@@ -1,8 +1,8 @@
 //! Batches of a metadata log, written.
 
-use consensus::LogEnd;
 use model::record_batch::stored_prefix;
 use model::{BatchBuilder, Compression, LeaderEpoch, Offset, RecordBatch};
+use raft::LogEnd;
 use runtime::clock;
 use wire::control_records::ControlRecord;
 use wire::metadata_records::MetadataRecord;

@@ -1,8 +1,8 @@
 //! DescribeConfigs on a controller listener, for tools that use `--bootstrap-controller` (KIP-919).
 
 use crate::node::Node;
-use access::Who;
-use access::acl::Operation;
+use auth::Identity;
+use auth::acl::Operation;
 use controller::state::State;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use model::ErrorCode;
@@ -16,7 +16,7 @@ use wire::messages::{
 /// that may describe the cluster's configuration.
 pub(crate) fn describe(
     node: &Node,
-    who: &Who,
+    who: &Identity,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let result = |resource: &DescribeConfigsResource| {

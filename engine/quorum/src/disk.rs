@@ -1,9 +1,10 @@
 //! What is in memory goes to the disk: the log, and what the voter has promised.
 
+use crate::election_state;
 use crate::files::{DiskError, Files};
 use crate::node::Node;
-use crate::{kept, snapshots};
-use consensus::Voter;
+use crate::snapshots;
+use raft::Voter;
 use runtime::clock;
 use runtime::timer;
 use std::rc::Rc;
@@ -82,7 +83,7 @@ pub(crate) async fn keep_promises(node: Rc<Node>) {
             identity.synced_to = synced_to;
             identity.clone()
         };
-        if let Err(error) = kept::write(&node.settings.dir, &identity).await {
+        if let Err(error) = election_state::write(&node.settings.dir, &identity).await {
             match once_there_is_space(&node, error).await {
                 Ok(()) => continue,
                 Err(why) => return node.fail(why),

@@ -1,10 +1,10 @@
 //! The metadata log on the disk, as Apache Kafka's tools read it: `__cluster_metadata-0/<offset>.log`, and a snapshot beside
 //! it, `<offset>-<epoch>.checkpoint`, once the log does not begin at 0.
 
-use crate::damage;
+use crate::corruption;
 use crate::log::{Log, Snapshot};
-use consensus::LogEnd;
 use model::RecordBatch;
+use raft::LogEnd;
 use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
@@ -105,10 +105,11 @@ impl Files {
             Ok(snapshot) => Log::behind(snapshot),
             Err(why) => return Ok((files, Log::default(), Some(why))),
         };
-        let taken = log.append(&bytes[..damage::with_true_epochs(&bytes, log.begin())]);
+        let taken = log.append(&bytes[..corruption::with_true_epochs(&bytes, log.begin())]);
         log.note_same();
         let (whole, offset) = (log.bytes().len(), log.end().offset);
-        if offset < synced_to || whole < bytes.len() && !damage::is_torn(&bytes, whole, offset) {
+        if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset)
+        {
             let why = taken.err().unwrap_or_else(|| "no whole batch follows".to_owned());
             let why =
                 format!("{}: damaged at offset {offset}, byte {whole}: {why}", path.display());

@@ -5,30 +5,30 @@
 #![forbid(unsafe_code)]
 
 mod batches;
-mod changes;
+mod bootstrap;
 mod configs;
-mod damage;
+mod connections;
+mod corruption;
 mod describe;
 mod discovery;
 mod disk;
+mod election_state;
 mod fetches;
 mod files;
-mod formation;
-mod kept;
+mod force_recovery;
 mod log;
 mod node;
 mod opening;
 mod peers;
-mod place;
 mod requests;
 mod serve;
 mod snapshots;
-mod survivor;
-mod visitors;
+mod voter_changes;
+mod voter_registration;
 mod voters;
 
 pub use controller::Defaults;
-pub use kept::has_log_in;
+pub use election_state::has_log_in;
+pub use force_recovery::Survivor;
 pub use node::{Handle, Settings, Tell};
 pub use serve::run;
-pub use survivor::Survivor;

@@ -1,10 +1,10 @@
 //! The metadata log as a voter has it in memory: what a snapshot stands for, and all that comes behind.
 
 use crate::voters::{VoterAt, said_by};
-use consensus::LogEnd;
 use controller::state::State;
 use metadata::log::records_of;
 use model::{RecordBatch, TopicId};
+use raft::LogEnd;
 use std::rc::Rc;
 
 /// All that the log said before its end, written anew.

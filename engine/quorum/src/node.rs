@@ -1,17 +1,17 @@
 //! What a controller has, and what follows when its role changes.
 
 use crate::batches;
-use crate::kept::Identity;
+use crate::connections::Connections;
+use crate::election_state::NodeIdentity;
 use crate::log::Log;
-use crate::visitors::Visitors;
 use crate::voters::{self, VoterAt};
-use access::guard::Guard;
+use auth::authorizer::StandardAuthorizer;
 use client::Security;
-use consensus::{Kept, LogEnd, Voter};
 use controller::{Controller, Defaults};
 use metadata::alterations::{RESOURCE_BROKER, overridden_settings};
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use model::{ErrorCode, TopicId};
+use raft::{ElectionState, LogEnd, Voter};
 use runtime::clock;
 use runtime::notify::Notify;
 use runtime::random;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use transport::door::Door;
+use transport::listener_security::ListenerSecurity;
 use wire::control_records::{ControlRecord, LeaderChange, VoterId};
 use wire::metadata_records::MetadataRecord;
 
@@ -56,7 +56,7 @@ pub struct Settings {
     pub member_of: Option<String>,
     /// Whether a cluster that begins with this node has something from its first record on, which `Handle::bring` tells.
     pub brings: bool,
-    /// See `consensus::Settings`.
+    /// See `raft::Settings`.
     pub election_timeout_ms: u64,
     /// The same.
     pub fetch_timeout_ms: u64,
@@ -65,15 +65,15 @@ pub struct Settings {
     /// Connections that it has at most.
     pub connections_max: usize,
     /// How its listener lets others in.
-    pub door: Door,
+    pub listener_security: ListenerSecurity,
     /// How it is let in at other controllers.
     pub to_controllers: Arc<Security>,
     /// Whose rights are looked at; none: everybody may do everything.
-    pub guard: Option<Arc<Guard>>,
+    pub guard: Option<Arc<StandardAuthorizer>>,
     /// The SCRAM users with which a new cluster starts.
-    pub initial_users: Secured,
+    pub initial_users: SecurityMetadata,
     /// The SCRAM users of the controller listener, which must work before any metadata exists.
-    pub listener_users: Secured,
+    pub listener_users: SecurityMetadata,
     /// `delete.topic.enable`.
     pub deletes_topics: bool,
     /// For the one that is active.
@@ -121,9 +121,9 @@ pub(crate) struct Node {
     pub(crate) is_behind: Cell<bool>,
     /// `None` until the quorum is formed.
     pub(crate) voter: RefCell<Option<Voter>>,
-    pub(crate) identity: RefCell<Identity>,
+    pub(crate) identity: RefCell<NodeIdentity>,
     /// What the disk has of the voter's promises.
-    pub(crate) saved: Cell<Option<Kept>>,
+    pub(crate) saved: Cell<Option<ElectionState>>,
     /// While this node leads: in which epoch, and what it decides by.
     active: RefCell<Option<(i32, Controller)>>,
     /// Whoever has fetched from this leader. Brokers have no directory here, also if they are one node with a controller.
@@ -135,7 +135,7 @@ pub(crate) struct Node {
     /// Voters as the log records them, each with the different address at which it was found.
     relocated: RefCell<BTreeMap<VoterAt, VoterAt>>,
     pub(crate) changed: Notify,
-    pub(crate) visitors: Visitors,
+    pub(crate) visitors: Connections,
 }
 
 pub(crate) fn now_ms() -> u64 {
@@ -146,11 +146,11 @@ impl Node {
     pub(crate) fn new(
         settings: Settings,
         handle: Arc<Handle>,
-        identity: Identity,
+        identity: NodeIdentity,
         log: Log,
     ) -> Self {
         Self {
-            visitors: Visitors::new(settings.connections_max),
+            visitors: Connections::new(settings.connections_max),
             settings,
             handle,
             synced: Cell::new(log.end()),

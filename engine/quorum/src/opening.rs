@@ -4,8 +4,8 @@
 //! place of the old one (`place`).
 
 use crate::discovery::{self, Found};
+use crate::election_state::{self, NodeIdentity, Read};
 use crate::files::Files;
-use crate::kept::{self, Identity, Read};
 use crate::log::Log;
 use crate::node::{Handle, Settings, now_ms};
 use crate::voters::VoterAt;
@@ -24,17 +24,17 @@ const TELL_EVERY_MS: u64 = 10_000;
 pub(crate) async fn open(
     settings: &Settings,
     handle: &Handle,
-) -> Result<Option<(Identity, Files, Log)>, String> {
-    let read = kept::read(&settings.dir, settings.node_id).await?;
+) -> Result<Option<(NodeIdentity, Files, Log)>, String> {
+    let read = election_state::read(&settings.dir, settings.node_id).await?;
     let known = if let Read::Known(known) = &read { Some(known) } else { None };
     let (mut files, log, damage) =
         Files::open(&settings.dir, known.map_or(0, |known| known.synced_to)).await?;
     let (known, why) = match (read, damage) {
         (Read::Known(known), None) => return Ok(Some((known, files, log))),
         (Read::Nothing, None) => {
-            let identity = Identity::new(settings.node_id);
+            let identity = NodeIdentity::new(settings.node_id);
             // Others are to know this disk again.
-            kept::write(&settings.dir, &identity).await?;
+            election_state::write(&settings.dir, &identity).await?;
             return Ok(Some((identity, files, log)));
         }
         (Read::Known(known), Some(why)) => (Some(known), why),
@@ -57,16 +57,16 @@ pub(crate) async fn open(
         return Ok(None);
     };
     (settings.tell)(true, &format!("{why}; it is copied from the others: replace that disk"));
-    let mut identity = Identity::new(settings.node_id);
+    let mut identity = NodeIdentity::new(settings.node_id);
     (identity.cluster_id, identity.voters) = found.joined_by(settings.node_id);
     // First: with what is left of the log it must never start as who it was.
-    kept::write(&settings.dir, &identity).await?;
+    election_state::write(&settings.dir, &identity).await?;
     files.clear().await?;
     Ok(Some((identity, files, Log::default())))
 }
 
 /// Where other controllers are, if any of them votes.
-fn others(settings: &Settings, known: Option<&Identity>, log: &Log) -> BTreeSet<String> {
+fn others(settings: &Settings, known: Option<&NodeIdentity>, log: &Log) -> BTreeSet<String> {
     let said = log.voters_at(i64::MAX).map(|(_, voters)| voters);
     let voters = known.map(|known| &known.voters[..]).or(said).unwrap_or_default();
     let others = voters.iter().filter(|voter| voter.id != settings.node_id);

@@ -5,8 +5,8 @@ use crate::fetches::{ANSWER_WITHIN, METADATA_PARTITION, fetch_snapshot};
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, address_of};
 use client::{Connection, is_refused};
-use consensus::{Ask, LogEnd, NodeId, VoteAnswer, VoteRequest as Vote, Voter};
 use model::{ErrorCode, LeaderEpoch, TopicId};
+use raft::{Ask, LogEnd, NodeId, VoteRequest as Vote, VoteResult, Voter};
 use runtime::{clock, spawn, timer};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -150,7 +150,7 @@ pub(crate) async fn vote_of(
     connection: &mut Connection,
     whom: (i32, TopicId),
     asked: &Vote,
-) -> Result<VoteAnswer, String> {
+) -> Result<VoteResult, String> {
     let partition = VotePartition {
         partition_index: METADATA_PARTITION,
         replica_epoch: asked.epoch,
@@ -159,7 +159,7 @@ pub(crate) async fn vote_of(
         voter_directory_id: whom.1,
         last_offset_epoch: asked.log.epoch,
         last_offset: asked.log.offset,
-        pre_vote: asked.is_trial,
+        pre_vote: asked.is_pre_vote,
     };
     let topic_name = METADATA_TOPIC.to_owned();
     let request = VoteRequest {
@@ -178,7 +178,7 @@ pub(crate) async fn vote_of(
             node.hear_at(at.node_id, at.host, at.port);
         }
     }
-    Ok(VoteAnswer {
+    Ok(VoteResult {
         is_granted: told.vote_granted,
         epoch: told.leader_epoch,
         leader: known(told.leader_id),

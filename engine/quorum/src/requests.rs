@@ -1,10 +1,10 @@
 //! What the active controller is asked to decide, one line an API, and how each says that another one is active.
 
 use crate::node::Node;
-use access::Who;
-use access::acl::{CLUSTER, Kind};
+use auth::Identity;
+use auth::acl::{CLUSTER, Kind};
 use controller::Controller;
-use metadata::permitted::{InParts, Permits, Withheld, to_cluster};
+use metadata::authorization::{InParts, Permits, Withheld, to_cluster};
 use model::ErrorCode;
 use wire::ApiKey;
 use wire::messages::*;
@@ -60,7 +60,7 @@ pub(crate) async fn decide<R: Decided>(node: &Node, asked: &R) -> R::Answer {
 }
 
 /// The same for somebody whose rights are looked at.
-pub(crate) async fn decide_for<R: Decided>(node: &Node, who: &Who, mut asked: R) -> R::Answer {
+pub(crate) async fn decide_for<R: Decided>(node: &Node, who: &Identity, mut asked: R) -> R::Answer {
     let Some(guard) = &node.settings.guard else {
         // Brokers without an authorizer refuse to serve a cluster that has rules.
         if matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {

@@ -1,19 +1,22 @@
 //! A controller from its start to its end, and the requests that come to it.
 
+use crate::bootstrap;
+use crate::connections::InboundConnection;
 use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
 use crate::requests::{decide, decide_for, is_of_clients};
-use crate::visitors::Visitor;
+use crate::voter_changes;
+use crate::voter_registration;
 use crate::voters::key;
-use crate::{changes, describe, disk, formation, opening, peers, place};
-use access::acl::Operation;
-use access::{ANONYMOUS, Who};
-use consensus::{LogEnd, NodeId, VoteRequest as Vote};
+use crate::{describe, disk, opening, peers};
+use auth::acl::Operation;
+use auth::{ANONYMOUS, Identity};
+use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
-use metadata::permitted::to_cluster;
 use model::limits::CONTROL_FRAME_BYTES_MAX;
 use model::{ErrorCode, TopicId};
+use raft::{LogEnd, NodeId, VoteRequest as Vote};
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket};
@@ -25,7 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use transport::Stream;
-use transport::login::{Login, Turn};
+use transport::authenticator::{Login, Turn};
 use wire::frame::{PREFIX_BYTES, response_frame_bytes};
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::messages::*;
@@ -97,14 +100,14 @@ async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> 
         timer::sleep(LOOK_EVERY).await;
     }
     node.check_brought()?;
-    formation::form(&node).await?;
+    bootstrap::form(&node).await?;
     spawn(disk::write_log(Rc::clone(&node), files));
     spawn(disk::keep_promises(Rc::clone(&node)));
     spawn(peers::ask_all(Rc::clone(&node)));
     spawn(peers::follow(Rc::clone(&node)));
-    spawn(place::look_for_leader(Rc::clone(&node)));
-    spawn(formation::look_for_strangers(Rc::clone(&node)));
-    spawn(place::keep(Rc::clone(&node)));
+    spawn(voter_registration::look_for_leader(Rc::clone(&node)));
+    spawn(bootstrap::look_for_strangers(Rc::clone(&node)));
+    spawn(voter_registration::keep(Rc::clone(&node)));
     while !node.is_stopping() {
         let now = now_ms();
         if now >= node.next_ms() {
@@ -150,7 +153,7 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
     let socket = Rc::new(socket);
     let visitor = node.visitors.admit(Rc::clone(&socket), clock::now());
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
-    match node.settings.door.open(socket, &pool).await {
+    match node.settings.listener_security.open(socket, &pool).await {
         Ok((stream, login)) => answer_each(&node, &visitor, &stream, login, &told).await,
         Err(Some(why)) => node.on_connection_closed(&why),
         Err(None) => {}
@@ -164,7 +167,7 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
 
 async fn answer_each(
     node: &Rc<Node>,
-    visitor: &Visitor,
+    visitor: &InboundConnection,
     stream: &Stream,
     mut login: Login,
     told: &Told,
@@ -230,20 +233,20 @@ async fn answer_one(
         }
         Turn::Answered(out) => Ok((out, None)),
         Turn::Refused(out, why) => {
-            timer::sleep(node.settings.door.refuses_after).await;
+            timer::sleep(node.settings.listener_security.refuses_after).await;
             Ok((out, Some(format!("not logged in: {why}"))))
         }
     }
 }
 
 /// Whether somebody is a node of the cluster, and may ask what only those ask.
-fn is_node(node: &Node, who: &Who) -> bool {
+fn is_node(node: &Node, who: &Identity) -> bool {
     is_allowed(node, who, Operation::ClusterAction)
 }
 
 /// Authorizes an operation on the cluster. Only the active controller has the ACLs, so the others
 /// allow super users alone.
-fn is_allowed(node: &Node, who: &Who, operation: Operation) -> bool {
+fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
     let Some(guard) = &node.settings.guard else { return true };
     let by_acls = || {
         node.decide(|active| guard.allows_on_cluster(&active.state().secured.acls, who, operation))
@@ -258,7 +261,7 @@ fn read<M: Message>(mut body: Reader<'_>, version: i16) -> Result<M, WireError> 
 /// The whole frame of an answer.
 async fn answer(
     node: &Rc<Node>,
-    who: &Who,
+    who: &Identity,
     told: &Told,
     frame: &[u8],
 ) -> Result<Vec<u8>, WireError> {
@@ -292,7 +295,7 @@ async fn answer(
             begin_epoch(node, &read(body, version)?).await.encode(&mut out, version);
         }
         ApiKey::UpdateRaftVoter => {
-            changes::update(node, &read(body, version)?).await.encode(&mut out, version);
+            voter_changes::update(node, &read(body, version)?).await.encode(&mut out, version);
         }
         ApiKey::EndQuorumEpoch => end_epoch(node, &read(body, version)?).encode(&mut out, version),
         ApiKey::DescribeCluster => {
@@ -320,7 +323,7 @@ async fn answer(
 /// controller with this request.
 fn describe_cluster(
     node: &Node,
-    who: &Who,
+    who: &Identity,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if is_node(node, who) || is_allowed(node, who, Operation::Alter) {
@@ -335,7 +338,7 @@ fn describe_cluster(
 /// Answers what clients may ask, too, by way of their brokers.
 async fn decide_any(
     node: &Rc<Node>,
-    who: &Who,
+    who: &Identity,
     key: ApiKey,
     version: i16,
     body: Reader<'_>,
@@ -363,10 +366,10 @@ async fn decide_any(
             describe::quorum(node, &read(body, version)?).encode(out, version);
         }
         ApiKey::AddRaftVoter => {
-            changes::add(node, &read(body, version)?).await.encode(out, version);
+            voter_changes::add(node, &read(body, version)?).await.encode(out, version);
         }
         ApiKey::RemoveRaftVoter => {
-            changes::remove(node, &read(body, version)?).await.encode(out, version);
+            voter_changes::remove(node, &read(body, version)?).await.encode(out, version);
         }
         ApiKey::CreateAcls => decide!(CreateAclsRequest),
         ApiKey::DeleteAcls => decide!(DeleteAclsRequest),
@@ -416,7 +419,7 @@ async fn envelope(node: &Rc<Node>, asked: &EnvelopeRequest) -> EnvelopeResponse 
 }
 
 /// Who asked the broker, as it says.
-fn sender_of(asked: &EnvelopeRequest) -> Option<Who> {
+fn sender_of(asked: &EnvelopeRequest) -> Option<Identity> {
     let address = match asked.client_host_address.len() {
         4 => Some(IpAddr::from(*asked.client_host_address.first_chunk::<4>()?)),
         16 => Some(IpAddr::from(*asked.client_host_address.first_chunk::<16>()?).to_canonical()),
@@ -424,16 +427,16 @@ fn sender_of(asked: &EnvelopeRequest) -> Option<Who> {
     };
     let host = address.map(|address| address.to_string()).unwrap_or_default();
     let Some(principal) = &asked.request_principal else {
-        return Some(Who { principal: ANONYMOUS.to_owned(), host });
+        return Some(Identity { principal: ANONYMOUS.to_owned(), host });
     };
     // A version, the type, the name.
     let mut reader = Reader::new(principal.get(2..)?);
     let kind = reader.string(true).ok()??;
     let name = reader.string(true).ok()??;
-    Some(Who { principal: format!("{kind}:{name}"), host })
+    Some(Identity { principal: format!("{kind}:{name}"), host })
 }
 
-async fn enclosed(node: &Rc<Node>, who: &Who, request: &[u8]) -> Result<Vec<u8>, WireError> {
+async fn enclosed(node: &Rc<Node>, who: &Identity, request: &[u8]) -> Result<Vec<u8>, WireError> {
     let (key, header, body) = RequestHeader::read_at_controller(request)?;
     let mut out = Vec::new();
     begin_response(&mut out, key, header.version, header.correlation_id);
@@ -483,7 +486,7 @@ async fn vote(node: &Node, asked: &VoteRequest) -> VoteResponse {
         candidate: key(partition.replica_id, partition.replica_directory_id),
         epoch: partition.replica_epoch,
         log: LogEnd { epoch: partition.last_offset_epoch, offset: partition.last_offset },
-        is_trial: partition.pre_vote,
+        is_pre_vote: partition.pre_vote,
     };
     let Some(answer) = node.vote(|voter, now| voter.on_vote(&wanted, now)) else {
         return refused(ErrorCode::LeaderNotAvailable);

@@ -4,8 +4,8 @@ use crate::batches;
 use crate::log::Snapshot;
 use crate::node::Node;
 use crate::voters;
-use consensus::LogEnd;
 use controller::state::State;
+use raft::LogEnd;
 use runtime::clock;
 use wire::control_records::{ControlRecord, SnapshotFooter, SnapshotHeader};
 

@@ -1,7 +1,7 @@
 //! Who votes, and what a log says of it (KIP-853).
 
-use consensus::{NodeId, ReplicaKey};
 use model::{RecordBatch, TopicId};
+use raft::{NodeId, ReplicaKey};
 use serde::{Deserialize, Serialize};
 use wire::control_records::{
     ControlRecord, KRaftVersion, KRaftVersions, VoterEndpoint, VoterRecord, Voters,

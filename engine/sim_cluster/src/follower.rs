@@ -5,7 +5,7 @@ use crate::peer::{Peer, one_record};
 use crate::shared::{BROKER, Phase, Shared, TOPICS, name_of};
 use crate::topics;
 use broker::config::Config;
-use broker::server::{self, Means};
+use broker::server::{self, HostResources};
 use model::ErrorCode;
 use runtime::random::Random;
 use runtime::simulated::Disk;
@@ -48,7 +48,7 @@ impl Follower {
         let pairs = settings.map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
         config.journal_bytes = 512 * 1024;
-        let means = Means {
+        let means = HostResources {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             cpus: Vec::new(),

@@ -27,7 +27,7 @@ use crate::visitors::{
 };
 use crate::{kafka_follower, movers, operators};
 use broker::config::Config;
-use broker::server::{self, Means};
+use broker::server::{self, HostResources};
 use model::{BrokerId, TopicId};
 use runtime::random::Random;
 use runtime::simulated::{Disk, Link};
@@ -290,7 +290,7 @@ impl Run {
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
         config.journal_bytes = 512 * 1024;
         let disks_fail = self.wear == Wear::Refusals;
-        let means = Means {
+        let means = HostResources {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
             cpus: Vec::new(),

@@ -9,7 +9,7 @@ use crate::shared::{ADDRESS, BROKER, Outcome, Phase, Shared, TOPICS};
 use crate::sharers::{self, Queue};
 use crate::{members, movers, pipelining, readers, sessions, topics, wake_ups};
 use broker::config::Config;
-use broker::server::{self, Means};
+use broker::server::{self, HostResources};
 use runtime::random::Random;
 use runtime::simulated::{Disk, Link};
 use runtime::world::{MachineNumber, World};
@@ -143,7 +143,7 @@ impl Run {
         // Less than may be set, so that files of the journal are cleaned and begun anew.
         config.journal_bytes = JOURNAL_BYTES;
         let no_directory = Arc::clone(&self.no_directory);
-        let means = Means {
+        let means = HostResources {
             shards,
             open_files: 4096,
             cpus: Vec::new(),

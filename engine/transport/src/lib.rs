@@ -3,14 +3,14 @@
 //! In: sockets, Kafka's `ssl.*` and `sasl.*` properties. Out: streams, and who has come. Never: what a request of somebody who has come means.
 #![forbid(unsafe_code)]
 
+pub mod authenticator;
 mod cipher_suites;
-pub mod door;
 mod identity;
-pub mod login;
+pub mod listener_security;
 mod mapping_rules;
 pub mod names;
 mod protocol;
-mod renewed;
+mod reload;
 mod ssl_settings;
 mod stores;
 mod stream;
@@ -20,5 +20,5 @@ pub mod tls;
 mod trust;
 
 pub use protocol::Protocol;
-pub use renewed::Renewed;
+pub use reload::Reloadable;
 pub use stream::{PackedStream, Stream};

@@ -1,12 +1,11 @@
 //! One match: API key to handler.
 
-use crate::api::rooms::{Groups, Partitions, Shares, Topics, Transactions};
-use crate::api::{
-    cluster, configs, data, groups, refused, security, shares, streams, topics, transactions,
-};
+use crate::api::cluster_authorization;
+use crate::api::context::{Groups, Partitions, Shares, Topics, Transactions};
+use crate::api::{cluster, configs, data, groups, security, shares, streams, topics, transactions};
 use crate::cluster::{forward, forward_configs};
-use crate::network::answer::{AnswerSize, Outcome, read, respond};
 use crate::network::request::{Request, ResponseTo};
+use crate::shard::response::{Outcome, ResponseSize, read, respond};
 use crate::shard::shard::Shard;
 use metadata::changes::deletion_disabled;
 use std::rc::Rc;
@@ -57,10 +56,10 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
 ///
 /// Long: one match of all APIs.
 async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Outcome, WireError> {
-    if let Some(refused) = refused::on_cluster(Topics(shard), key, request)? {
+    if let Some(refused) = cluster_authorization::on_cluster(Topics(shard), key, request)? {
         return Ok(refused);
     }
-    let (node, to, size) = (&*shard.node, request.response_to(), &mut AnswerSize::new(shard));
+    let (node, to, size) = (&*shard.node, request.response_to(), &mut ResponseSize::new(shard));
     let (topics, partitions) = (Topics(shard), Partitions(shard));
     let (groups, transactions) = (Groups(shard), Transactions(shard));
     let share_states = Shares(shard);

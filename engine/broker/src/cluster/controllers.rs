@@ -38,7 +38,7 @@ pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
 ///
 /// # Errors
 /// None of them answers, none is active at the moment, or they are of another cluster.
-pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
+pub(crate) async fn open(shard: &Shard) -> Result<Connection, String> {
     match open_any(shard).await? {
         (connection, cluster_id) if is_own(shard, &cluster_id) => Ok(connection),
         (_, cluster_id) => Err(format!("the controllers are of another cluster, {cluster_id}")),
@@ -49,7 +49,7 @@ pub(super) async fn open(shard: &Shard) -> Result<Connection, String> {
 ///
 /// # Errors
 /// None of them answers, or none is active at the moment.
-pub(super) async fn open_any(shard: &Shard) -> Result<(Connection, String), String> {
+pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), String> {
     let known = shard.membership.controller.borrow().clone();
     if let Some(address) = known {
         match describe(shard, &address).await {
@@ -74,7 +74,7 @@ pub(super) async fn open_any(shard: &Shard) -> Result<(Connection, String), Stri
 ///
 /// # Errors
 /// The controller speaks none that this program knows.
-pub(super) fn fetch(
+pub(crate) fn fetch(
     shard: &Shard,
     connection: &Connection,
     leader_epoch: i32,
@@ -104,7 +104,7 @@ pub(super) fn fetch(
 }
 
 /// Has all shards know what this one knows: not each of them would notice that another controller is active now.
-pub(super) async fn tell_all(shard: &Rc<Shard>) {
+pub(crate) async fn tell_all(shard: &Rc<Shard>) {
     let known = &shard.membership;
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         let (address, speaks) =
@@ -120,7 +120,7 @@ pub(super) async fn tell_all(shard: &Rc<Shard>) {
 }
 
 /// It is not active any more: the next one who asks finds out who is.
-pub(super) fn forget(shard: &Shard) {
+pub(crate) fn forget(shard: &Shard) {
     *shard.membership.controller.borrow_mut() = None;
 }
 
@@ -129,7 +129,7 @@ pub(super) fn forget(shard: &Shard) {
 ///
 /// # Errors
 /// As `open_any`.
-pub(super) async fn find(shard: &Shard) -> Result<(String, String), String> {
+pub(crate) async fn find(shard: &Shard) -> Result<(String, String), String> {
     let member = shard.node.config.member.as_ref().expect("only members ask controllers");
     let known = Arc::clone(&shard.membership.controllers.borrow());
     let mut servers: Vec<&str> = known.iter().map(String::as_str).collect();

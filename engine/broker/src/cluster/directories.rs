@@ -40,7 +40,7 @@ pub(crate) fn is_spare(image: &MetadataImage, id: TopicPartition, me: BrokerId) 
 }
 
 /// Tells it whenever the metadata has it differently, for ever.
-pub(super) async fn tell_for_ever(shard: Rc<Shard>) {
+pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
     let mut were_full = vec![false; shard.homes().len()];
     loop {
         follow_full_disks(&shard, &mut were_full).await;

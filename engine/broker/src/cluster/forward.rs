@@ -1,11 +1,11 @@
 //! What clients ask of controllers, handed on by the broker that they asked (KIP-590).
 
 use crate::cluster::controllers;
-use crate::network::answer::Outcome;
 use crate::network::request::Request;
 use crate::observe::logging::warning_of;
+use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
-use access::ANONYMOUS;
+use auth::ANONYMOUS;
 use client::Connection;
 use metadata::changes::{NewTopic, Refusal};
 use model::ErrorCode;
@@ -108,7 +108,7 @@ async fn hear_of_it(shard: &Shard, connection: &mut Connection) {
 }
 
 /// The same, of whoever is active.
-pub(super) async fn catch_up(shard: &Shard) {
+pub(crate) async fn catch_up(shard: &Shard) {
     if let Ok(mut connection) = controllers::open(shard).await {
         hear_of_it(shard, &mut connection).await;
     }

@@ -1,8 +1,8 @@
 //! Changes of settings on their way to controllers: wrong values of those that are known here are refused first.
 
 use crate::cluster::forward::forward;
-use crate::network::answer::{Outcome, read, respond};
 use crate::network::request::Request;
+use crate::shard::response::{Outcome, read, respond};
 use crate::shard::shard::Shard;
 use metadata::alterations::{SET, check_for_controllers};
 use runtime::buffer::SharedBytes;

@@ -9,35 +9,35 @@ use std::time::Duration;
 #[derive(Default)]
 pub(crate) struct Member {
     /// Offset behind the last record of the metadata that holds here.
-    pub(super) applied: Cell<i64>,
+    pub(crate) applied: Cell<i64>,
     /// All shards have seen the metadata with this broker in it.
-    pub(super) is_caught_up: Cell<bool>,
+    pub(crate) is_caught_up: Cell<bool>,
     /// It may lead.
-    pub(super) is_unfenced: Cell<bool>,
+    pub(crate) is_unfenced: Cell<bool>,
     /// It asks to be let go.
-    pub(super) wants_to_leave: Cell<bool>,
-    pub(super) may_leave: Cell<bool>,
+    pub(crate) wants_to_leave: Cell<bool>,
+    pub(crate) may_leave: Cell<bool>,
     /// Of the controller that its metadata comes from.
-    pub(super) controller_epoch: Cell<i32>,
+    pub(crate) controller_epoch: Cell<i32>,
     /// When the controller answered last.
-    pub(super) heard_at: Cell<Nanos>,
+    pub(crate) heard_at: Cell<Nanos>,
     /// When a heartbeat failed last.
-    pub(super) unheard_at: Cell<Nanos>,
+    pub(crate) unheard_at: Cell<Nanos>,
     /// When it answered again after a session had run out.
     back_at: Cell<Nanos>,
     /// All that was decided before then holds here.
-    pub(super) known_as_of: Cell<Nanos>,
+    pub(crate) known_as_of: Cell<Nanos>,
     /// Since its start there was a topic whose `acks=all` does not wait for the leader's sync.
-    pub(super) answers_unsynced: Cell<bool>,
+    pub(crate) answers_unsynced: Cell<bool>,
     /// Why it cannot go on.
-    pub(super) failure: RefCell<Option<String>>,
-    pub(super) changed: Notify,
+    pub(crate) failure: RefCell<Option<String>>,
+    pub(crate) changed: Notify,
 }
 
 impl Member {
     /// The controller has answered a heartbeat. Whether the broker may go by its metadata: after a session that ran out it
     /// must hear first what was decided meanwhile.
-    pub(super) fn on_heard(&self, now: Nanos, session: Duration) -> bool {
+    pub(crate) fn on_heard(&self, now: Nanos, session: Duration) -> bool {
         let before = self.heard_at.replace(now);
         if before != Nanos(0) && now >= before + session {
             self.back_at.set(now);
@@ -45,7 +45,7 @@ impl Member {
         self.known_as_of.get() >= self.back_at.get()
     }
 
-    pub(super) fn fail(&self, why: String) {
+    pub(crate) fn fail(&self, why: String) {
         self.failure.borrow_mut().get_or_insert(why);
         self.changed.notify();
     }
@@ -55,7 +55,7 @@ impl Member {
         self.changed.until(|| self.failure.borrow().clone()).await
     }
 
-    pub(super) async fn until(&self, is_so: impl Fn(&Self) -> bool) -> Result<(), String> {
+    pub(crate) async fn until(&self, is_so: impl Fn(&Self) -> bool) -> Result<(), String> {
         let over = || match &*self.failure.borrow() {
             Some(why) => Some(Err(why.clone())),
             None => is_so(self).then_some(Ok(())),

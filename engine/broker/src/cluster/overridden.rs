@@ -23,7 +23,7 @@ const ATTEMPTS: usize = 5;
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Applies a raised `min.insync.replicas`, and warns about each configured value that is not in force.
-pub(super) async fn reconcile(shard: &Shard) {
+pub(crate) async fn reconcile(shard: &Shard) {
     let mut in_force = shard.image().on_all_brokers.clone();
     // In a cluster of Kafka's controllers, only the operator changes the cluster's configuration.
     if shard.node.controller.is_some()

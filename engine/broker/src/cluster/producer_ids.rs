@@ -13,7 +13,7 @@ use wire::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Asks for a block whenever there is none ahead, for ever.
-pub(super) async fn ask_for_ever(shard: Rc<Shard>) {
+pub(crate) async fn ask_for_ever(shard: Rc<Shard>) {
     loop {
         let ids = &shard.producer_ids;
         ids.changed.until(|| ids.wants_more().then_some(())).await;

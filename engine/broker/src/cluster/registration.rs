@@ -40,7 +40,7 @@ const HEARS_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The controllers refuse it for good.
-pub(super) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
+pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
     let incarnation = incarnation();
     let previous_epoch = previous_epoch(shard).await?;
     let (mut told_at, mut taken_since) = (Nanos(0), None);
@@ -82,7 +82,7 @@ fn incarnation() -> TopicId {
 }
 
 /// The data directories that are there.
-pub(super) fn dirs(shard: &Shard) -> Vec<&Path> {
+pub(crate) fn dirs(shard: &Shard) -> Vec<&Path> {
     let online = shard.node.dirs.iter().filter(|dir| !dir.health.is_offline());
     online.map(|dir| dir.path.as_path()).collect()
 }
@@ -116,7 +116,7 @@ fn is_damaged(shard: &Shard) -> bool {
 ///
 /// # Errors
 /// No disk takes that.
-pub(super) async fn see_durability(
+pub(crate) async fn see_durability(
     shard: &Shard,
     member: &Member,
     image: &MetadataImage,
@@ -221,7 +221,7 @@ async fn try_to_register(
 }
 
 /// Tells the controller that the broker lives, for ever, and does what it says.
-pub(super) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
+pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
     let every = shard.node.config.member.as_ref().map_or(SOON, |member| member.heartbeat_every);
     let (mut connection, mut waits) = (None, SOON);
     loop {
@@ -307,7 +307,7 @@ async fn heartbeat(
 }
 
 /// Asks to be let go, and waits until others lead what this broker led.
-pub(super) async fn leave(member: &Member) {
+pub(crate) async fn leave(member: &Member) {
     member.wants_to_leave.set(true);
     member.changed.notify();
     let over = || (member.may_leave.get() || member.failure.borrow().is_some()).then_some(());

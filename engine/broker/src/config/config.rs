@@ -2,20 +2,20 @@
 
 use crate::config::initial_users::{self, INITIAL_USERS};
 use crate::config::limits::{FetchSettings, ListenerLimits};
-use crate::config::roles::{ControllerHere, MemberOf, TO_BROKERS, check_addresses};
+use crate::config::listeners::{self, ListenerSetting};
+use crate::config::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
 use crate::config::settings::Setting;
 use crate::config::sources::Sources;
 use crate::config::standalone::STANDALONE;
 use crate::config::values::Values;
-use crate::network::listeners::{self, ListenerSetting};
-use access::guard::Guard;
+use auth::authorizer::StandardAuthorizer;
 use client::CommandConfig;
 use coordinator::{
     Assignor, ConsumerGroupConfig, CoordinatorConfig, MigrationPolicy, ShareGroupConfig,
     StreamsGroupConfig, TransactionConfig,
 };
 use metadata::features::{CONSUMER_GROUPS, STREAMS_GROUPS};
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use model::BrokerId;
 use runtime::io_backend::IoChoice;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::door::Door;
+use transport::listener_security::ListenerSecurity;
 
 /// Three files of at least four frames.
 const JOURNAL_BYTES_MIN: u64 = 24 * 1024 * 1024;
@@ -88,9 +88,9 @@ pub struct Config {
     pub move_bytes_per_s: u64,
     pub listeners: Vec<ListenerSetting>,
     /// How each of them lets clients in.
-    pub doors: Vec<Door>,
+    pub listener_security: Vec<ListenerSecurity>,
     /// Whose rights are looked at; none: everybody may do everything.
-    pub guard: Option<Arc<Guard>>,
+    pub guard: Option<Arc<StandardAuthorizer>>,
     /// Where Prometheus may ask.
     pub metrics_listen: Option<SocketAddr>,
     pub node_id: BrokerId,
@@ -113,7 +113,7 @@ pub struct Config {
     /// The features of the group protocols that `group.coordinator.rebalance.protocols` omits.
     pub disabled_features: Vec<&'static str>,
     /// The SCRAM users with which a new cluster or standalone broker starts.
-    pub initial_users: Secured,
+    pub initial_users: SecurityMetadata,
     /// The lines that the broker logs about its configuration once it starts.
     pub warnings: Vec<String>,
     pub queued_request_bytes_max: usize,
@@ -135,8 +135,8 @@ pub struct Config {
     pub fetch_sessions_max: usize,
     pub fetch_linger: Duration,
     pub shadow: Option<ShadowOf>,
-    pub member: Option<MemberOf>,
-    pub controller: Option<ControllerHere>,
+    pub member: Option<ClusterConfig>,
+    pub controller: Option<ControllerConfig>,
     pub shards: usize,
     pub shards_as_brokers: bool,
     pub tail_cache_bytes: usize,
@@ -222,7 +222,10 @@ impl Config {
             journal_bytes: values.journal_bytes()?,
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
             move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
-            doors: listeners.iter().map(|one| values.door(one)).collect::<Result<_, _>>()?,
+            listener_security: listeners
+                .iter()
+                .map(|one| values.listener_security(one))
+                .collect::<Result<_, _>>()?,
             listener_limits: listeners
                 .iter()
                 .map(|one| values.listener_limits(&one.name))

@@ -1,9 +1,9 @@
 //! The first SCRAM users of a cluster, in the syntax of `kafka-storage format --add-scram`.
 
-use access::scram::{Credential, Hash, ITERATIONS};
+use auth::scram::{Credential, Hash, ITERATIONS};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use runtime::random;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -12,8 +12,8 @@ use std::num::NonZeroU32;
 pub(super) const INITIAL_USERS: &str = "weir.initial.scram.users";
 
 /// Parses a list of `MECHANISM=[name=NAME,password=PASSWORD]`. The error does not quote the text.
-pub(super) fn parse(mut text: &str) -> Result<Secured, String> {
-    let mut users = Secured::default();
+pub(super) fn parse(mut text: &str) -> Result<SecurityMetadata, String> {
+    let mut users = SecurityMetadata::default();
     while !text.is_empty() {
         text = parse_user(text, &mut users).ok_or_else(|| {
             format!(
@@ -28,7 +28,7 @@ pub(super) fn parse(mut text: &str) -> Result<Secured, String> {
 }
 
 /// Adds the first user of `text`, and returns the remaining text.
-fn parse_user<'t>(text: &'t str, users: &mut Secured) -> Option<&'t str> {
+fn parse_user<'t>(text: &'t str, users: &mut SecurityMetadata) -> Option<&'t str> {
     let (mechanism, mut rest) = text.split_once("=[")?;
     let hash = Hash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism)?;
     let mut fields = BTreeMap::new();

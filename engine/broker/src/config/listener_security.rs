@@ -1,20 +1,20 @@
 //! The TLS and SASL settings of each listener, this node's own credentials, and the authorizer.
 
 use crate::config::initial_users;
+use crate::config::listeners::{ListenerSetting, listener_name, protocol_map};
 use crate::config::settings::SETTINGS;
 use crate::config::values::{OF_LISTENER, Values, split_listener};
-use crate::network::listeners::{ListenerSetting, listener_name, protocol_map};
 use crate::observe::logging::warning;
-use access::guard::Guard;
-use access::jaas::Login;
-use access::scram::Hash;
+use auth::authorizer::StandardAuthorizer;
+use auth::jaas::Login;
+use auth::scram::Hash;
 use client::{Security, jaas_section};
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use properties::JAAS_FILE;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use transport::Protocol;
-use transport::door::Door;
+use transport::listener_security::ListenerSecurity;
 use transport::tls::certificate_warnings;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -138,7 +138,10 @@ impl Values {
     }
 
     /// Builds the server side of a listener.
-    pub(super) fn door(&self, listener: &ListenerSetting) -> Result<Door, String> {
+    pub(super) fn listener_security(
+        &self,
+        listener: &ListenerSetting,
+    ) -> Result<ListenerSecurity, String> {
         let ListenerSetting { name, protocol, .. } = listener;
         let mut settings = self.of_listener(name);
         settings.remove(JAAS);
@@ -164,12 +167,12 @@ impl Values {
         let on_reload_error = |why: &str| {
             warning!("The changed keystore is unusable, so the previous one stays in use: {why}");
         };
-        let door = Door::new(*protocol, &settings, on_reload_error)
+        let listener_security = ListenerSecurity::new(*protocol, &settings, on_reload_error)
             .map_err(|why| format!("listener {name} ({}): {why}", protocol.name()))?;
         if protocol.has_tls() {
             certificate_warnings(&settings).into_iter().for_each(|text| self.warn(text));
         }
-        Ok(door)
+        Ok(listener_security)
     }
 
     /// The JAAS entry with which this node authenticates to the same listener of other nodes.
@@ -190,7 +193,7 @@ impl Values {
         &self,
         listener: &ListenerSetting,
         mechanism_setting: &str,
-        users: &mut Secured,
+        users: &mut SecurityMetadata,
     ) -> Result<(), String> {
         let mechanism = self.text(mechanism_setting);
         let hash = Hash::ALL.into_iter().find(|hash| hash.mechanism() == mechanism);
@@ -232,7 +235,7 @@ impl Values {
     }
 
     /// The authorizer, if one is configured.
-    pub(super) fn guard(&self) -> Result<Option<Guard>, String> {
+    pub(super) fn guard(&self) -> Result<Option<StandardAuthorizer>, String> {
         let (class, super_users) = (self.text("authorizer.class.name"), self.text("super.users"));
         let allows_by_default = "allow.everyone.if.no.acl.found";
         if class.is_empty() {
@@ -251,7 +254,7 @@ impl Values {
                  StandardAuthorizer"
             ));
         }
-        let guard = Guard::new(super_users, self.flag(allows_by_default))?;
+        let guard = StandardAuthorizer::new(super_users, self.flag(allows_by_default))?;
         for user in &guard.super_users {
             if user.strip_prefix("User:").is_none_or(|name| name.contains("User:")) {
                 self.warn(format!(

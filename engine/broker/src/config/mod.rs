@@ -9,6 +9,7 @@ mod initial_users;
 pub mod kafka_settings;
 mod limits;
 mod listener_security;
+pub(crate) mod listeners;
 mod roles;
 mod settings;
 mod sources;
@@ -19,7 +20,7 @@ mod values;
 
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
 pub use limits::{FetchSettings, ListenerLimits};
-pub use roles::{ControllerHere, InternalTopic, MemberOf};
+pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;
 pub use values::{is_known, of_listener};

@@ -1,20 +1,20 @@
 //! What a node is in its cluster: `process.roles`, and what belongs to each of them.
 
+use crate::config::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
 use crate::config::values::Values;
-use crate::network::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
 use client::Security;
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use transport::door::Door;
+use transport::listener_security::ListenerSecurity;
 
 /// The cluster that this broker is a member of.
 #[derive(Clone, Debug)]
-pub struct MemberOf {
+pub struct ClusterConfig {
     /// HOST:PORT of its controllers, with commas.
     pub controllers: String,
     /// The listener by which brokers reach each other.
@@ -45,11 +45,11 @@ pub struct MemberOf {
 
 /// The controller that runs in this process.
 #[derive(Clone, Debug)]
-pub struct ControllerHere {
+pub struct ControllerConfig {
     /// Where it listens.
     pub listener: ListenerSetting,
     /// How it lets others in.
-    pub door: Door,
+    pub listener_security: ListenerSecurity,
     /// How it is let in at other controllers.
     pub to_controllers: Arc<Security>,
     /// HOST:PORT of all controllers; none: it is alone.
@@ -59,7 +59,7 @@ pub struct ControllerHere {
     /// Whether the settings name no controller other than this one.
     pub is_sole: bool,
     /// The SCRAM user of the listener, which is the one that the nodes themselves use.
-    pub listener_users: Secured,
+    pub listener_users: SecurityMetadata,
     /// Whether it is to vote in a cluster that was there before it.
     pub joins: bool,
     /// Where its log is.
@@ -266,7 +266,7 @@ impl Values {
         &self,
         mut listener: ListenerSetting,
         log_dir: &Path,
-    ) -> Result<ControllerHere, String> {
+    ) -> Result<ControllerConfig, String> {
         let Named { mut servers, ids } = self.named()?;
         let (is_sole, own) = (self.is_sole_controller(), self.own_quorum_address());
         // A name that may resolve to further controllers must still be probed.
@@ -280,10 +280,10 @@ impl Values {
         }
         let number = |name| self.number(name) as u64;
         let metadata_dir = self.text("metadata.log.dir");
-        let mut listener_users = Secured::default();
+        let mut listener_users = SecurityMetadata::default();
         self.add_own_scram_user(&listener, TO_CONTROLLERS, &mut listener_users)?;
-        Ok(ControllerHere {
-            door: self.door(&listener)?,
+        Ok(ControllerConfig {
+            listener_security: self.listener_security(&listener)?,
             to_controllers: self.client_security(
                 &listener.name,
                 listener.protocol,
@@ -314,7 +314,7 @@ impl Values {
         roles: Roles,
         listeners: &[ListenerSetting],
         others: &[(bool, &str)],
-    ) -> Result<Option<MemberOf>, String> {
+    ) -> Result<Option<ClusterConfig>, String> {
         let stays_fenced = match self.text("weir.replica.mode") {
             "member" => false,
             "shadow" if roles.broker => true,
@@ -339,7 +339,7 @@ impl Values {
         let awaited = if roles.controller { servers.len().max(1) as i16 } else { i16::MAX };
         let time = |name| Duration::from_millis(self.number(name) as u64);
         let heartbeat_every = time("broker.heartbeat.interval.ms");
-        Ok(Some(MemberOf {
+        Ok(Some(ClusterConfig {
             controllers: servers.join(","),
             listener: listener.name.clone(),
             to_brokers: self.client_security(&listener.name, listener.protocol, TO_BROKERS)?,

@@ -2,7 +2,7 @@
 
 use crate::config::roles::{ROLES, SERVERS, TO_CONTROLLERS, VOTERS};
 use crate::config::values::Values;
-use access::ANONYMOUS;
+use auth::ANONYMOUS;
 use std::path::Path;
 use storage::directory::notes::MEMBER_OF;
 use transport::Protocol;
@@ -90,7 +90,7 @@ impl Values {
             _ => self.client_security(&name, protocol, TO_CONTROLLERS).ok()?.principal(),
         };
         let guard = self.guard().ok()??;
-        (!guard.allows_unless_told && !guard.super_users.contains(&principal)).then(|| {
+        (!guard.allows_if_no_acl && !guard.super_users.contains(&principal)).then(|| {
             format!("it connects to its own controller as {principal}, which super.users lacks")
         })
     }

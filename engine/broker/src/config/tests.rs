@@ -5,7 +5,7 @@ use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::config::settings::Setting;
 use crate::config::sources::Sources;
 use crate::config::values::SYNONYMS;
-use access::scram::Hash;
+use auth::scram::Hash;
 use runtime::fs::TemporaryDir;
 use transport::Protocol;
 

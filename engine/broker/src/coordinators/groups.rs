@@ -24,7 +24,7 @@ impl Machine for GroupCoordinator {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const WHAT: &'static str = "groups";
     type Effects = Vec<(Ticket, Answer)>;
-    type Beside = Waiting;
+    type EmbeddedController = Waiting;
 
     fn begin(shard: &Shard, _: LeaderEpoch, _: i32) -> Self {
         Self::new(shard.node.config.groups.clone(), random::seed())

@@ -17,7 +17,7 @@ impl Machine for ShareStates {
     const TOPIC: &'static str = SHARE_STATES_TOPIC;
     const WHAT: &'static str = "states of share groups";
     type Effects = ();
-    type Beside = ();
+    type EmbeddedController = ();
 
     fn begin(_: &Shard, _: LeaderEpoch, _: i32) -> Self {
         Self::default()

@@ -9,7 +9,7 @@ use crate::metadata::topics;
 use crate::observe::logging::{error, info, warning, warning_of};
 use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
-use crate::shard::shard::{Follower, Shard};
+use crate::shard::shard::{CoordinatorState, Shard};
 use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
 use metadata::changes::NewTopic;
 use metadata::image::MetadataImage;
@@ -54,7 +54,7 @@ pub(crate) trait Machine: Sized + 'static {
     /// What a step brings about besides records, once those are durable.
     type Effects;
     /// What belongs to the log here and is not read from it.
-    type Beside: Default;
+    type EmbeddedController: Default;
 
     /// A machine that knows nothing yet; its log, led in this epoch, is about to be read for the `loads`th time.
     fn begin(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self;
@@ -125,7 +125,7 @@ pub(crate) struct StateLog<M: Machine> {
     hosted: Rc<HostedPartition>,
     state: Cell<Loading>,
     machine: RefCell<M>,
-    pub(crate) beside: M::Beside,
+    pub(crate) beside: M::EmbeddedController,
     /// The state or the next deadline changed.
     changed: Notify,
     /// How often the state was read.
@@ -274,7 +274,7 @@ pub(crate) async fn step_at_all<M: Machine, T: Send + 'static>(
     all
 }
 
-impl<M: Machine> Follower for StateLog<M> {
+impl<M: Machine> CoordinatorState for StateLog<M> {
     fn on_topics(self: Rc<Self>, shard: &Rc<Shard>) {
         M::on_topics(&self, shard);
     }
@@ -299,7 +299,7 @@ impl<M: Machine> StateLog<M> {
         Rc::new(Self {
             state: Cell::new(Loading::Unloaded { retry_at: Nanos::default() }),
             machine: RefCell::new(machine),
-            beside: M::Beside::default(),
+            beside: M::EmbeddedController::default(),
             changed: Notify::default(),
             loads: Cell::new(0),
             failures: Cell::new(hosted.failures()),

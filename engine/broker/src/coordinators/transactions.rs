@@ -6,12 +6,12 @@ use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::observe::logging::warning;
 use crate::partitions::hosted_partition::Writer;
-use crate::shard::proofs::Proofs;
 use crate::shard::shard::Shard;
+use crate::shard::verification::Verifications;
 use coordinator::{ClientVersion, Ending, Now, TransactionCoordinator, TransactionEffects};
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Marker, Producer, ProducerId, TopicPartition};
-use partition::Proof;
+use partition::VerificationGuard;
 use runtime::notify::Notify;
 use runtime::turns::Turns;
 use runtime::{clock, timer};
@@ -69,7 +69,7 @@ impl Machine for TransactionCoordinator {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     const WHAT: &'static str = "transactions";
     type Effects = Vec<Ending>;
-    type Beside = Ended;
+    type EmbeddedController = Ended;
 
     fn begin(shard: &Shard, epoch: LeaderEpoch, loads: i32) -> Self {
         // In a cluster it is the leader's, as other brokers have it.
@@ -354,7 +354,7 @@ pub(crate) async fn prove(
     transactional_id: &str,
     written: Vec<Target>,
     version: ClientVersion,
-) -> Proofs {
+) -> Verifications {
     let mut proofs = BTreeMap::new();
     let mut unknown = Vec::new();
     for owner in 0..shard.mailbox.shards() {
@@ -376,11 +376,11 @@ pub(crate) async fn prove(
         }
     }
     if unknown.is_empty() {
-        return Proofs::new(proofs);
+        return Verifications::new(proofs);
     }
     // The coordinator knows topics by their names.
     let image = shard.image();
-    let named = |(w, _): &(Target, Proof)| {
+    let named = |(w, _): &(Target, VerificationGuard)| {
         let topic = image.by_id.get(&w.id.topic_id).map(|topic| topic.name.to_string());
         (w.producer, (topic.unwrap_or_default(), w.id.partition.0))
     };
@@ -396,7 +396,7 @@ pub(crate) async fn prove(
     for ((w, proof), result) in unknown.into_iter().zip(results) {
         proofs.insert(w.index, result.map(|()| proof).map_err(|error| for_writer(error, version)));
     }
-    Proofs::new(proofs)
+    Verifications::new(proofs)
 }
 
 /// The broker that has the coordinator of a transactional id, if that is another one.
@@ -491,7 +491,10 @@ async fn prove_here(
 }
 
 /// The partitions in which the producer has no transaction open.
-fn begin_proofs(shard: &Shard, written: &[Target]) -> Vec<(Target, Result<Proof, ErrorCode>)> {
+fn begin_proofs(
+    shard: &Shard,
+    written: &[Target],
+) -> Vec<(Target, Result<VerificationGuard, ErrorCode>)> {
     let now_ms = clock::unix_ms();
     let begin = |w: &Target| {
         // Refused now: by the time of the append it may be led here, and would have no proof.

@@ -2,12 +2,12 @@
 //! say how this broker is, whatever anybody sets.
 
 use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
+use crate::config::listeners::Endpoint;
 use crate::config::{Kind, SETTINGS, Setting, of_listener};
-use crate::network::listeners::Endpoint;
 use crate::shard::node::{Node, ServedListener};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
+use metadata::effective_config::Source;
 use metadata::image::{DynamicValue, MetadataImage};
-use metadata::in_force::Source;
 use std::collections::BTreeMap;
 use wire::messages::{DescribeConfigsEntry, DescribeConfigsSynonym};
 

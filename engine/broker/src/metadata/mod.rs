@@ -3,6 +3,7 @@
 //! In: changes. Out: images. Never: records.
 
 pub(crate) mod broker_settings;
+pub(crate) mod metadata_listener;
 
 pub(crate) mod initial_users;
 pub(crate) mod named;

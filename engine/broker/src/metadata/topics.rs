@@ -5,9 +5,9 @@ use crate::partitions::hosted_partition::ONLY_COPIES;
 use crate::shard::catalogue::Catalogue;
 use crate::shard::shard::Shard;
 use metadata::changes::{self, Created, NewTopic, Refusal};
+use metadata::effective_config::SettingValues;
 use metadata::image::MetadataImage;
-use metadata::in_force::SettingValues;
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use model::{ErrorCode, Topic, TopicId, TopicName};
 use runtime::{clock, random};
 use std::cell::RefCell;
@@ -82,7 +82,7 @@ pub(crate) async fn alter_group(
 /// Changes who may log in, and who may do what: `decide` says by which records, and what to answer.
 pub(crate) async fn secure<T: Send + 'static>(
     shard: &Rc<Shard>,
-    decide: impl Fn(&Secured) -> (Vec<MetadataRecord>, T) + Send + 'static,
+    decide: impl Fn(&SecurityMetadata) -> (Vec<MetadataRecord>, T) + Send + 'static,
 ) -> Result<T, Refusal> {
     let (records, answer) = decide(&shard.image().secured);
     if records.is_empty() {
@@ -92,7 +92,7 @@ pub(crate) async fn secure<T: Send + 'static>(
         let mut answer = None;
         let change = |catalog: &mut Catalog| {
             let invalid = |why| (ErrorCode::UnknownServerError, why);
-            let mut secured = Secured::read(&catalog.secured).map_err(invalid)?;
+            let mut secured = SecurityMetadata::read(&catalog.secured).map_err(invalid)?;
             let (records, decided) = decide(&secured);
             records.iter().try_for_each(|record| secured.apply(record)).map_err(invalid)?;
             let records = secured.records().map(|record| record.encode()).collect();

@@ -87,7 +87,7 @@ const TURN_LOOKS_EACH: Duration = Duration::from_secs(1);
 
 /// Bytes of answers, from when they are read until they are sent. No fetch waits for it: what is left is shared
 /// out, so that clients that do not read cannot stop those that do. Other large answers wait.
-pub(crate) struct AnswerMemory {
+pub(crate) struct ResponseMemory {
     bytes_max: usize,
     held: Cell<usize>,
     /// Since when there is no room for a large answer.
@@ -103,12 +103,12 @@ pub(crate) struct AnswerMemory {
 const TURN: usize = 2;
 
 /// Bytes of one answer, or of a connection's; given back when dropped.
-pub(crate) struct HeldAnswer {
-    memory: Rc<AnswerMemory>,
+pub(crate) struct HeldResponse {
+    memory: Rc<ResponseMemory>,
     bytes: Cell<usize>,
 }
 
-impl AnswerMemory {
+impl ResponseMemory {
     pub(crate) fn new(bytes_max: usize) -> Rc<Self> {
         Rc::new(Self {
             bytes_max,
@@ -120,7 +120,7 @@ impl AnswerMemory {
     }
 
     /// What may be read now for an answer of which `wanted` bytes are asked for: half of what is left.
-    pub(crate) fn grant(self: &Rc<Self>, wanted: usize) -> HeldAnswer {
+    pub(crate) fn grant(self: &Rc<Self>, wanted: usize) -> HeldResponse {
         let left = self.bytes_max.saturating_sub(self.held.get());
         let granted = self.hold();
         granted.set(wanted.min((left / 2).max(ANSWER_BYTES_MIN)));
@@ -148,12 +148,12 @@ impl AnswerMemory {
     }
 
     /// A holder of nothing yet.
-    pub(crate) fn hold(self: &Rc<Self>) -> HeldAnswer {
-        HeldAnswer { memory: Rc::clone(self), bytes: Cell::new(0) }
+    pub(crate) fn hold(self: &Rc<Self>) -> HeldResponse {
+        HeldResponse { memory: Rc::clone(self), bytes: Cell::new(0) }
     }
 }
 
-impl HeldAnswer {
+impl HeldResponse {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.get()
     }
@@ -198,7 +198,7 @@ impl HeldAnswer {
     }
 }
 
-impl Drop for HeldAnswer {
+impl Drop for HeldResponse {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -217,7 +217,10 @@ mod tests {
     }
 
     /// Two large answers wait, the second behind the first; what each got, and in which order.
-    fn two_wait(memory: &Rc<AnswerMemory>, places: &Rc<Budget>) -> Rc<RefCell<Vec<(usize, bool)>>> {
+    fn two_wait(
+        memory: &Rc<ResponseMemory>,
+        places: &Rc<Budget>,
+    ) -> Rc<RefCell<Vec<(usize, bool)>>> {
         let got = Rc::new(RefCell::new(Vec::new()));
         for number in 0..2 {
             let (held, places, got) = (memory.hold(), Rc::clone(places), Rc::clone(&got));
@@ -232,7 +235,7 @@ mod tests {
     #[test]
     fn large_answers_that_wait_for_a_place_do_not_give_up_while_there_is_room() {
         in_twin(async {
-            let memory = AnswerMemory::new(1 << 20);
+            let memory = ResponseMemory::new(1 << 20);
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
@@ -248,7 +251,7 @@ mod tests {
     #[test]
     fn large_answers_that_waited_long_for_a_place_then_wait_for_room() {
         in_twin(async {
-            let memory = AnswerMemory::new(1 << 20);
+            let memory = ResponseMemory::new(1 << 20);
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
@@ -267,7 +270,7 @@ mod tests {
     #[test]
     fn large_answers_give_up_where_there_is_no_room_and_get_it_in_order_where_there_is() {
         in_twin(async {
-            let memory = AnswerMemory::new(1 << 20);
+            let memory = ResponseMemory::new(1 << 20);
             let places = Budget::new(2);
             let unread = memory.hold();
             unread.set(1 << 20);
@@ -295,7 +298,7 @@ mod tests {
 
     #[test]
     fn answers_get_smaller_and_never_nothing() {
-        let memory = AnswerMemory::new(1 << 20);
+        let memory = ResponseMemory::new(1 << 20);
         let mut held = Vec::new();
         let mut before = usize::MAX;
         for _ in 0..20 {

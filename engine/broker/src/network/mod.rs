@@ -2,11 +2,8 @@
 //!
 //! In: sockets, memory to receive in. Out: requests in order, answers in that order. Never: what a request means.
 
-pub(crate) mod answer;
-pub(crate) mod connection;
-pub(crate) mod listeners;
+pub(crate) mod connection_limits;
+pub(crate) mod handoff;
 pub(crate) mod memory;
-pub(crate) mod moving;
 pub(crate) mod open_files;
-pub(crate) mod peers;
 pub(crate) mod request;

@@ -1,7 +1,7 @@
 //! A request as its connection read it.
 
-use access::Who;
-use access::guard::Guard;
+use auth::Identity;
+use auth::authorizer::StandardAuthorizer;
 use runtime::buffer::SharedBytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(crate) struct Request {
     /// Who sent it, if its connection knows.
     pub(crate) peer: Option<SocketAddr>,
     /// Who that is; `None`: nobody has to know here.
-    pub(crate) asker: Option<Arc<Asker>>,
+    pub(crate) asker: Option<Arc<RequestPrincipal>>,
     /// The listener that its connection came through, of `Node::listeners`.
     pub(crate) listener: u16,
     /// A fetch may wait for records as long as it asks to: there is memory for that.
@@ -24,10 +24,10 @@ pub(crate) struct Request {
 }
 
 /// Whom rules and controllers know as the sender of a request.
-pub(crate) struct Asker {
-    pub(crate) who: Arc<Who>,
+pub(crate) struct RequestPrincipal {
+    pub(crate) who: Arc<Identity>,
     /// Whether its rights are looked at.
-    pub(crate) guard: Option<Arc<Guard>>,
+    pub(crate) guard: Option<Arc<StandardAuthorizer>>,
 }
 
 /// What a response needs of its request.

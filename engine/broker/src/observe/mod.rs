@@ -4,9 +4,7 @@
 
 pub(crate) mod cluster_counts;
 pub(crate) mod dead_letter_counts;
-mod group_metrics;
 pub mod logging;
-pub(crate) mod metrics_server;
 pub(crate) mod request_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;

@@ -4,20 +4,20 @@
 //! call. Flushes follow from the partition's own task, one at a time; appends made during a flush
 //! form the next group.
 
+use crate::fetch::pending_requests::Token;
 use crate::observe::logging::{error, warning};
 use crate::observe::stages::{Stage, StageTimes};
+use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
-use crate::partitions::proposed::Proposed;
-use crate::partitions::refusals::Refusals;
-use crate::shard::requests::Token;
-use metadata::in_force::Flushing;
+use crate::partitions::rejected_batches::Refusals;
+use metadata::effective_config::Flushing;
 use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,
     Retention, TopicPartition,
 };
 use partition::{
-    Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Proof,
-    Replication,
+    Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Replication,
+    VerificationGuard,
 };
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -51,7 +51,7 @@ pub(crate) trait Host: 'static {
     /// A data directory has run out of space.
     fn on_disk_full(&self);
     /// Who is in sync with a partition is to change, if the controller agrees.
-    fn on_proposal(&self, proposed: Proposed);
+    fn on_proposal(&self, proposed: IsrProposal);
     /// A partition is to look for slow followers, when that is due next.
     fn watch_followers(&self, id: TopicPartition);
     /// A follower that is so long behind is not in sync.
@@ -196,7 +196,7 @@ impl HostedPartition {
         host: &Rc<H>,
         batch: RecordBatch<'_>,
         demand: Demand,
-        proof: Option<Proof>,
+        proof: Option<VerificationGuard>,
         token: Token,
         index: u32,
     ) -> Option<ProduceResult> {
@@ -259,7 +259,7 @@ impl HostedPartition {
         &self,
         of: ProducerId,
         batch: RecordBatch<'_>,
-        proof: Option<Proof>,
+        proof: Option<VerificationGuard>,
     ) -> Result<Admission, ErrorCode> {
         let producers = self.producers.borrow();
         if let Some(error) = self.refusals.recent(of) {
@@ -279,7 +279,7 @@ impl HostedPartition {
     pub(crate) fn or_again(
         &self,
         error: ErrorCode,
-        proof: Option<Proof>,
+        proof: Option<VerificationGuard>,
         again: ErrorCode,
     ) -> ErrorCode {
         let may_pass = error == ErrorCode::InvalidTxnState && proof.is_some() && self.has_others();

@@ -3,10 +3,9 @@
 //! In: batches, fetches, the image. Out: what was settled, records. Never: connections.
 
 pub(crate) mod batch_check;
-pub(crate) mod compaction;
 pub(crate) mod hosted_partition;
+pub(crate) mod isr_proposal;
 pub(crate) mod log_walk;
 pub(crate) mod producer_state;
-pub(crate) mod proposed;
-mod refusals;
+pub(crate) mod rejected_batches;
 pub(crate) mod replicated;

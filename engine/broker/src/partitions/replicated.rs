@@ -1,7 +1,7 @@
 //! A partition that several brokers have: leading it, following, and how far those who follow are.
 
 use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
-use crate::partitions::proposed::Proposed;
+use crate::partitions::isr_proposal::IsrProposal;
 use metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use partition::{Decision, InSyncReplicas, NotCounted, Placement};
@@ -159,7 +159,7 @@ impl HostedPartition {
             None => None,
         };
         if let Some(proposal) = proposal {
-            host.on_proposal(Proposed { id: self.id, leader_epoch, proposal });
+            host.on_proposal(IsrProposal { id: self.id, leader_epoch, proposal });
         }
     }
 

@@ -4,9 +4,9 @@ use crate::metadata::topics::{fresh_id_of_rule, secure};
 use crate::observe::logging::warning;
 use crate::shadow::metadata_log::SourceLog;
 use crate::shard::shard::Shard;
-use access::acl::Acl;
+use auth::acl::Acl;
 use client::Cluster;
-use metadata::secured::{Secured, acl_record};
+use metadata::security::{SecurityMetadata, acl_record};
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -132,7 +132,7 @@ fn acls_of(response: &DescribeAclsResponse) -> Result<BTreeSet<Acl>, String> {
     acls.collect::<Result<_, _>>().map_err(|why| format!("the source has an unknown ACL: {why}"))
 }
 
-fn acl_changes(known: &Secured, wanted: &BTreeSet<Acl>) -> Vec<MetadataRecord> {
+fn acl_changes(known: &SecurityMetadata, wanted: &BTreeSet<Acl>) -> Vec<MetadataRecord> {
     let stale =
         known.acls.iter().filter(|(id, acl)| id.starts_with(COPIED) && !wanted.contains(acl));
     let removed = stale.map(|(id, _)| {

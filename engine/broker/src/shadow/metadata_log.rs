@@ -3,7 +3,7 @@
 use crate::config::ShadowOf;
 use client::{Connection, Fetcher, Settings, fetch_snapshot};
 use metadata::log::MetadataLog;
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use model::{ErrorCode, LeaderEpoch, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl SourceLog {
         &mut self,
         of: &ShadowOf,
         cluster_id: &str,
-    ) -> Result<Arc<Secured>, String> {
+    ) -> Result<Arc<SecurityMetadata>, String> {
         let settings = Settings {
             security: Arc::clone(&of.controller_security),
             answer_within: Some(TIMEOUT),

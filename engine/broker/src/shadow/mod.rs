@@ -8,9 +8,9 @@ mod metadata_log;
 mod source;
 mod topics;
 
-use crate::copying::copier::Copier;
-use crate::copying::view::{self, View};
 use crate::observe::logging::{info, warning};
+use crate::replication::replica_fetcher::ReplicaFetcher;
+use crate::replication::source_view::{self, View};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
 use partition::Manner;
@@ -46,7 +46,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     set_blind(true);
     while !shard.stopping.get() {
         let looks = look(&shard, &settings, &mut cluster, &mut topics, &mut access, &view);
-        let looked = view::or_silence(&shard, pin!(looks), || set_blind(true)).await;
+        let looked = source_view::or_silence(&shard, pin!(looks), || set_blind(true)).await;
         if let Err(why) = &looked {
             cluster = None;
             if shard.id() == 0 && clock::now() >= told_at {
@@ -99,7 +99,7 @@ async fn look(
             if shard.id() == 0 {
                 info!("copies what broker {broker} leads, at {address}");
             }
-            spawn(Copier::run(
+            spawn(ReplicaFetcher::run(
                 Rc::clone(shard),
                 Rc::clone(view),
                 settings.clone(),

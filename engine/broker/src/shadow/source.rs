@@ -1,6 +1,6 @@
 //! The source of a shadow as a client sees it.
 
-use crate::copying::source::{Source, SourcePartition, SourceTopic};
+use crate::replication::source::{Source, SourcePartition, SourceTopic};
 use client::Cluster;
 use model::{TopicId, TopicName};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The stored catalogue of topics, on the one shard that changes it. One change at a time.
 
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use runtime::clock::Nanos;
 use runtime::turns::Turns;
 use std::cell::{Cell, RefCell};
@@ -15,7 +15,7 @@ pub(crate) struct Catalogue {
     /// Failures are told again from then on.
     pub(crate) quiet_until: Cell<Nanos>,
     /// Who may do what, beside the records that say it: most changes leave them as they are.
-    secured: RefCell<(Arc<Vec<Vec<u8>>>, Arc<Secured>)>,
+    secured: RefCell<(Arc<Vec<Vec<u8>>>, Arc<SecurityMetadata>)>,
 }
 
 impl Catalogue {
@@ -29,11 +29,11 @@ impl Catalogue {
     }
 
     /// What the catalogue's records say of who may do what.
-    pub(crate) fn secured(&self, records: &Arc<Vec<Vec<u8>>>) -> Arc<Secured> {
+    pub(crate) fn secured(&self, records: &Arc<Vec<Vec<u8>>>) -> Arc<SecurityMetadata> {
         let mut known = self.secured.borrow_mut();
         if !Arc::ptr_eq(&known.0, records) {
-            let read =
-                Secured::read(records).expect("the start has read them, or this program made them");
+            let read = SecurityMetadata::read(records)
+                .expect("the start has read them, or this program made them");
             *known = (Arc::clone(records), Arc::new(read));
         }
         Arc::clone(&known.1)

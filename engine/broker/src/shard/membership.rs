@@ -1,6 +1,6 @@
 //! What a shard keeps of the cluster that its node is a member of.
 
-use crate::partitions::proposed::Proposed;
+use crate::partitions::isr_proposal::IsrProposal;
 use client::Connection;
 use model::{BrokerId, Offset, TopicPartition};
 use runtime::notify::Notify;
@@ -26,7 +26,7 @@ pub(crate) struct Membership {
     /// Connections to other brokers that nobody uses just now, each with the address that it went to.
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
     /// Changes that wait for the controller.
-    pub(crate) proposed: RefCell<Vec<Proposed>>,
+    pub(crate) proposed: RefCell<Vec<IsrProposal>>,
     /// Partitions where a follower may be slow: idle ones are not looked at.
     pub(crate) watched: RefCell<BTreeSet<TopicPartition>>,
     /// Replicas that were given up, and are yet to be begun anew.

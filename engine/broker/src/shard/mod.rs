@@ -2,16 +2,18 @@
 //!
 //! In: messages of other shards. Out: parts that the rooms above use. Never: what a client asked for.
 
+pub(crate) mod advertised_brokers;
 pub(crate) mod catalogue;
 pub(crate) mod membership;
 pub(crate) mod moves;
 pub(crate) mod node;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
-pub(crate) mod proofs;
-pub(crate) mod requests;
+pub(crate) mod response;
+pub(crate) mod share_sessions;
+pub(crate) mod shared_partition;
+pub(crate) mod verification;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]
 pub(crate) mod shard;
-pub(crate) mod told_brokers;
 pub(crate) mod turns;

@@ -1,10 +1,10 @@
 //! Facts that all shards share, fixed at the start.
 
 use crate::config::Config;
-use crate::copying::throttle::Throttles;
-use crate::network::listeners::Endpoint;
+use crate::config::listeners::Endpoint;
+use crate::fetch::throttle::Throttles;
+use crate::network::connection_limits::ConnectionLimits;
 use crate::network::open_files::OpenFiles;
-use crate::network::peers::Peers;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::warning;
@@ -14,7 +14,7 @@ use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::Role;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
-use metadata::secured::Secured;
+use metadata::security::SecurityMetadata;
 use model::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::left_memory::Run;
@@ -75,7 +75,7 @@ pub(crate) struct Node {
     pub(crate) memory_dir: Option<(PathBuf, Run)>,
     /// It was told that a shard has none.
     pub(crate) told_of_memory: AtomicBool,
-    pub(crate) peers: Arc<Peers>,
+    pub(crate) peers: Arc<ConnectionLimits>,
     /// The partitions of internal topics whose migration failed during this start.
     pub(crate) unmigrated: OnceLock<BTreeSet<TopicPartition>>,
 }
@@ -179,7 +179,7 @@ impl Node {
     ///
     /// # Errors
     /// They would not.
-    pub(crate) fn check_enforces(&self, secured: &Secured) -> Result<(), String> {
+    pub(crate) fn check_enforces(&self, secured: &SecurityMetadata) -> Result<(), String> {
         let why = "there are ACLs, which this broker does not enforce without authorizer.class.name: it would let \
                    everybody in; set that to StandardAuthorizer, and remove the ACLs first if they are to go";
         (self.config.guard.is_some() || secured.acls.is_empty())
@@ -199,7 +199,7 @@ impl Node {
             return Ok(image);
         }
         let (none, set) = (MetadataImage::default(), &self.config.set);
-        let secured = Arc::new(Secured::read(&catalog.secured)?);
+        let secured = Arc::new(SecurityMetadata::read(&catalog.secured)?);
         self.check_enforces(&secured)?;
         let Catalog { topics, groups, .. } = catalog;
         Ok(MetadataImage::new(topics, groups, secured, set, self.alone(), &none))

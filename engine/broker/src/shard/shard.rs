@@ -1,20 +1,21 @@
 //! What one core owns: its partitions, its connections, its place in the mesh. Routes, never
 //! decides.
 
-use crate::fetching::fetch_sessions::FetchSessions;
-use crate::fetching::linger::Lingers;
-use crate::fetching::parked_fetches::ParkedFetches;
-use crate::fetching::replica_sessions::ReplicaSessions;
-use crate::fetching::share::FetchShare;
-use crate::network::memory::{AnswerMemory, RequestMemory};
-use crate::network::moving::Arrivals;
+use crate::fetch::fetch_sessions::FetchSessions;
+use crate::fetch::linger::Lingers;
+use crate::fetch::parked_fetches::ParkedFetches;
+use crate::fetch::pending_requests::{Requests, Token};
+use crate::fetch::replica_sessions::ReplicaSessions;
+use crate::fetch::shard_part::ShardPart;
+use crate::network::handoff::Arrivals;
+use crate::network::memory::{RequestMemory, ResponseMemory};
 use crate::network::request::Request;
 use crate::observe::logging::remedy;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
+use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
-use crate::partitions::proposed::Proposed;
 use crate::partitions::replicated::Change;
 use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
@@ -22,11 +23,10 @@ use crate::shard::moves::{Moves, Stored};
 use crate::shard::node::Node;
 use crate::shard::placement::shard_of;
 use crate::shard::producer_ids::ProducerIds;
-use crate::shard::proofs::Proofs;
-use crate::shard::requests::{Requests, Token};
+use crate::shard::share_sessions::ShareSessions;
+use crate::shard::shared_partition::SharedPartitions;
 use crate::shard::turns::SlowProduces;
-use crate::sharing::share_sessions::ShareSessions;
-use crate::sharing::shared_partition::SharedPartitions;
+use crate::shard::verification::Verifications;
 use metadata::image::{MetadataImage, TopicImage};
 use model::limits::DECOMPRESSED_BYTES_MAX;
 use model::{BatchRewriter, ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
@@ -58,7 +58,13 @@ use wire::produce::ProduceResult;
 pub(crate) enum Message {
     /// A produce request whose partitions of the receiving shard it is to append. The sender's
     /// image goes along, so that both agree on whose each partition is.
-    Produce { frame: Request, image: Arc<MetadataImage>, token: Token, proofs: Proofs, sent: Nanos },
+    Produce {
+        frame: Request,
+        image: Arc<MetadataImage>,
+        token: Token,
+        proofs: Verifications,
+        sent: Nanos,
+    },
     /// The result of one partition.
     Produced { token: Token, index: u32, result: ProduceResult },
     /// A fetch request whose partitions of the receiving shard it is to read into the share.
@@ -66,13 +72,13 @@ pub(crate) enum Message {
         frame: Request,
         image: Arc<MetadataImage>,
         token: Token,
-        share: Box<FetchShare>,
+        share: Box<ShardPart>,
         sent: Nanos,
     },
     /// The share, read.
-    Fetched { token: Token, share: Box<FetchShare> },
+    Fetched { token: Token, share: Box<ShardPart> },
     /// A partition that a fetch found empty has new records, since then: the share, read again.
-    Refreshed { token: Token, share: Box<FetchShare>, at: Nanos },
+    Refreshed { token: Token, share: Box<ShardPart>, at: Nanos },
     /// The same, but the share must be asked for.
     Moved { token: Token, at: Nanos },
     /// A partition that a follower's session takes for idle has news.
@@ -82,7 +88,7 @@ pub(crate) enum Message {
 }
 
 /// State on a shard that follows from the records of a partition of an internal topic.
-pub(crate) trait Follower: Any {
+pub(crate) trait CoordinatorState: Any {
     /// Topics came, went or grew.
     fn on_topics(self: Rc<Self>, shard: &Rc<Shard>);
     /// Records of the partition were lost, or came from elsewhere: the state is to be read.
@@ -90,10 +96,10 @@ pub(crate) trait Follower: Any {
 }
 
 /// What follows from the records of one internal topic.
-pub(crate) struct FollowerKind {
+pub(crate) struct CoordinatorKind {
     pub(crate) topic: &'static str,
     /// The state of one of its partitions, before anything of it is read.
-    pub(crate) begin: fn(&Shard, Rc<HostedPartition>) -> Rc<dyn Follower>,
+    pub(crate) begin: fn(&Shard, Rc<HostedPartition>) -> Rc<dyn CoordinatorState>,
     /// Does for all of the shard what is done from time to time, for ever.
     pub(crate) look_after: fn(Rc<Shard>) -> Pin<Box<dyn Future<Output = ()>>>,
 }
@@ -137,17 +143,17 @@ pub(crate) struct Shard {
     head: RefCell<ChunkWriter>,
     scratch: RefCell<Vec<u8>>,
     spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
-    spare_shares: RefCell<Vec<Box<FetchShare>>>,
+    spare_shares: RefCell<Vec<Box<ShardPart>>>,
     pub(crate) parked_fetches: ParkedFetches,
     pub(crate) lingers: Lingers,
     pub(crate) request_memory: RequestMemory,
     /// Of answers to fetches, and of all others: heavy reading keeps nobody from large metadata.
-    pub(crate) answer_memory: Rc<AnswerMemory>,
-    pub(crate) other_answer_memory: Rc<AnswerMemory>,
+    pub(crate) answer_memory: Rc<ResponseMemory>,
+    pub(crate) other_answer_memory: Rc<ResponseMemory>,
     /// Places for those that make large answers, and for large requests other than produces and fetches.
     pub(crate) large_answers: Rc<Budget>,
-    follower_kinds: &'static [FollowerKind],
-    followers: RefCell<BTreeMap<TopicPartition, Rc<dyn Follower>>>,
+    follower_kinds: &'static [CoordinatorKind],
+    followers: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
     /// Requests that write in a transaction, by transactional id.
     pub(crate) turns: Rc<Turns<String>>,
     pub(crate) produces: SlowProduces,
@@ -173,7 +179,7 @@ impl Shard {
         node: Arc<Node>,
         mailbox: Rc<Mailbox<Message>>,
         recovery: &Recovery,
-        follower_kinds: &'static [FollowerKind],
+        follower_kinds: &'static [CoordinatorKind],
     ) -> Rc<Self> {
         let cache = node.tail_cache();
         let keeping = LogManagerConfig {
@@ -211,8 +217,8 @@ impl Shard {
             parked_fetches: ParkedFetches::default(),
             lingers: Lingers::new(node.config.fetch_linger),
             request_memory: RequestMemory::new(node.config.queued_request_bytes_max / shards),
-            answer_memory: AnswerMemory::new(node.config.queued_answer_bytes_max / shards),
-            other_answer_memory: AnswerMemory::new(node.config.queued_answer_bytes_max / shards),
+            answer_memory: ResponseMemory::new(node.config.queued_answer_bytes_max / shards),
+            other_answer_memory: ResponseMemory::new(node.config.queued_answer_bytes_max / shards),
             large_answers: Budget::new(LARGE_ANSWERS_AT_A_TIME),
             follower_kinds,
             followers: RefCell::default(),
@@ -305,13 +311,13 @@ impl Shard {
     }
 
     /// What follows from a partition of this shard, if it is of that kind.
-    pub(crate) fn follower<T: Follower>(&self, id: TopicPartition) -> Option<Rc<T>> {
+    pub(crate) fn follower<T: CoordinatorState>(&self, id: TopicPartition) -> Option<Rc<T>> {
         let found: Rc<dyn Any> = Rc::clone(self.followers.borrow().get(&id)?) as Rc<dyn Any>;
         found.downcast().ok()
     }
 
     /// All of this shard's of that kind.
-    pub(crate) fn followers<T: Follower>(&self) -> Vec<Rc<T>> {
+    pub(crate) fn followers<T: CoordinatorState>(&self) -> Vec<Rc<T>> {
         let followers = self.followers.borrow();
         let any = followers.values().map(|follower| Rc::clone(follower) as Rc<dyn Any>);
         any.filter_map(|follower| follower.downcast().ok()).collect()
@@ -866,13 +872,13 @@ impl Shard {
         self.spare_pieces.borrow_mut().push(pieces);
     }
 
-    pub(crate) fn take_share(&self) -> Box<FetchShare> {
+    pub(crate) fn take_share(&self) -> Box<ShardPart> {
         self.spare_shares.borrow_mut().pop().unwrap_or_default()
     }
 
     /// A share for another shard to fill. Refreshed shares come from there, so boxes would gather here:
     /// what is too many goes along.
-    pub(crate) fn take_share_to_send(&self) -> Box<FetchShare> {
+    pub(crate) fn take_share_to_send(&self) -> Box<ShardPart> {
         const KEPT: usize = 8;
         let mut share = self.take_share();
         let mut spare = self.spare_shares.borrow_mut();
@@ -883,7 +889,7 @@ impl Shard {
     }
 
     /// Keeps shares, and those within them, for reuse.
-    pub(crate) fn give_back_shares(&self, shares: impl IntoIterator<Item = Box<FetchShare>>) {
+    pub(crate) fn give_back_shares(&self, shares: impl IntoIterator<Item = Box<ShardPart>>) {
         for mut share in shares {
             self.give_back_shares(share.others.drain(..));
             share.clear();
@@ -939,7 +945,7 @@ impl Host for Shard {
         self.membership.changed.notify();
     }
 
-    fn on_proposal(&self, proposed: Proposed) {
+    fn on_proposal(&self, proposed: IsrProposal) {
         self.membership.proposed.borrow_mut().push(proposed);
         self.membership.changed.notify();
     }

@@ -4,7 +4,7 @@
 //! `engine/weir/tests/operations/dataset.py`.
 
 use broker::config::Config;
-use broker::server::{self, Means};
+use broker::server::{self, HostResources};
 use client::{Connection, Settings, committed_offsets};
 use model::ErrorCode;
 use runtime::fs::{self, TemporaryDir};
@@ -102,7 +102,7 @@ impl Upgrade {
         let pairs = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let mut config = Config::from_pairs(pairs).unwrap();
         config.journal_bytes = 512 * 1024;
-        let means = Means {
+        let means = HostResources {
             shards,
             open_files: 4096,
             cpus: Vec::new(),

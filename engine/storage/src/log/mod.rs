@@ -8,6 +8,7 @@ pub mod index;
 pub(crate) mod key_map;
 pub mod leader_epochs;
 pub mod left_tails;
+pub mod retention;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]
 pub mod log;
@@ -16,7 +17,6 @@ pub mod open;
 pub(crate) mod read;
 pub(crate) mod recovery;
 pub mod refill;
-pub mod retain;
 pub(crate) mod segment;
 pub(crate) mod segment_files;
 pub mod tail_cache;

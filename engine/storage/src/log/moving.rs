@@ -8,7 +8,7 @@ use crate::directory::moves::{MoveId, path_of, rename};
 use crate::directory::reserve::with_reserve;
 use crate::error::{Concern, StorageError};
 use crate::log::log::{Log, block_floor, create_file, open_file};
-use crate::log::retain::{START_FILE, encode_start};
+use crate::log::retention::{START_FILE, encode_start};
 use crate::log::segment_files::stem_of;
 use model::Offset;
 use model::limits::DISK_BLOCK_BYTES;

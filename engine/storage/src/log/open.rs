@@ -13,7 +13,7 @@ use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::{KeptSlab, behind};
 use crate::log::log::{Log, block_floor, open_file};
 use crate::log::recovery::{Walk, Walked, walk_into};
-use crate::log::retain::{START_FILE, decode_start};
+use crate::log::retention::{START_FILE, decode_start};
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::SegmentFiles;
 use crate::log::truncate::cut_files;

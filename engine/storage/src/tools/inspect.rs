@@ -10,7 +10,7 @@ use crate::log::index::SegmentIndex;
 use crate::log::leader_epochs::LeaderEpochs;
 use crate::log::left_tails::{KeptSlab, is_label};
 use crate::log::recovery::{Walk, Walked, walk};
-use crate::log::retain::decode_start;
+use crate::log::retention::decode_start;
 use crate::log::segment_files::parse_stem;
 use model::text::printable;
 use model::{Compression, LeaderEpoch, Offset, RecordBatch, crc32c};

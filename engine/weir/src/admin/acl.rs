@@ -2,7 +2,7 @@
 
 use super::failures::{all_fine, refused};
 use super::view::{Format, View, print_line};
-use access::acl::{CLUSTER, Kind, Operation};
+use auth::acl::{CLUSTER, Kind, Operation};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::json;
@@ -198,7 +198,7 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
         return Err("say of what: --topic, --group, --transactional-id or --cluster".to_owned());
     }
     // Kafka would store an ACL with such a host, and never apply it.
-    access::acl::check_host(&rule.host)?;
+    auth::acl::check_host(&rule.host)?;
     let mut creations = Vec::new();
     for (resource_type, resource_pattern_type, resource_name) in on {
         creations.extend(rule.operations.iter().map(|operation| AclCreation {

@@ -2,7 +2,7 @@
 
 use super::failures::{all_fine, refused};
 use super::view::{Format, View, print_line};
-use access::scram::Hash;
+use auth::scram::Hash;
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
 use runtime::random;

@@ -1,7 +1,7 @@
 //! AddRaftVoter 0 (KIP-853): has a controller vote. Only a cluster's controllers do that.
 
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{AddRaftVoterRequest, AddRaftVoterResponse};

@@ -1,10 +1,10 @@
 //! AlterReplicaLogDirs 1-2 (KIP-113): v2 flexible. It answers once moves are begun; DescribeLogDirs tells how far they are.
 
 use super::describe_log_dirs::absolute;
-use crate::api::rooms::Partitions;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Partitions;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use model::ErrorCode;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use wire::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, To
 pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<AlterReplicaLogDirsResponse, WireError> {
     let asked = read::<AlterReplicaLogDirsRequest>(request)?;
-    let (may, image) = (held.rights(request).cluster(Operation::Alter), held.image());
+    let (may, image) = (held.authorizer(request).cluster(Operation::Alter), held.image());
     let dirs: Vec<PathBuf> =
         held.node().dirs.iter().map(|dir| absolute(&dir.path).into()).collect();
     // Of what is named twice the last place counts.

@@ -3,9 +3,9 @@
 //! A version from the future is answered in version 0 with error 35 and the ranges, so that the
 //! client can step down.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use metadata::features::{CONSUMER_GROUPS, FEATURES, SHARE_GROUPS, STREAMS_GROUPS};
 use metadata::image::MetadataImage;
 use model::ErrorCode;

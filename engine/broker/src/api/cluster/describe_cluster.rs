@@ -1,10 +1,10 @@
 //! DescribeCluster 0-2 (KIP-700): v1 endpoint type, v2 fenced brokers.
 
-use crate::api::authorized::if_asked;
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::authorizer::if_asked;
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use crate::shard::told_brokers::ToldBroker;
+use crate::shard::advertised_brokers::AdvertisedBroker;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse};
@@ -23,7 +23,7 @@ pub(crate) async fn handle(
         };
         return Ok(response);
     }
-    let broker = |told: ToldBroker<'_>| DescribeClusterBroker {
+    let broker = |told: AdvertisedBroker<'_>| DescribeClusterBroker {
         broker_id: told.id,
         host: told.host.to_owned(),
         port: i32::from(told.port),
@@ -31,7 +31,7 @@ pub(crate) async fn handle(
         is_fenced: told.is_fenced,
     };
     let (node, image) = (topics.node(), topics.image());
-    let brokers = node.told_brokers(request, &image);
+    let brokers = node.advertised_brokers(request, &image);
     let brokers = brokers.filter(|told| asked.include_fenced_brokers || !told.is_fenced);
     let response = DescribeClusterResponse {
         cluster_id: node.cluster_id().to_owned(),
@@ -39,7 +39,7 @@ pub(crate) async fn handle(
         brokers: brokers.map(broker).collect(),
         cluster_authorized_operations: if_asked(
             asked.include_cluster_authorized_operations,
-            || topics.rights(request).to_cluster(),
+            || topics.authorizer(request).to_cluster(),
         ),
         ..Default::default()
     };

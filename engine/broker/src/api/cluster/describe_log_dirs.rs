@@ -1,9 +1,9 @@
 //! DescribeLogDirs 1-4: v2 flexible, v3 top-level error, v4 size of the file system (KIP-827).
 
-use crate::api::rooms::Partitions;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Partitions;
 use crate::network::request::Request;
 use crate::shard::moves::Stored;
+use crate::shard::response::{ResponseSize, read};
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
@@ -15,7 +15,7 @@ use wire::messages::{
 pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeLogDirsResponse, WireError> {
     let asked = read::<DescribeLogDirsRequest>(request)?;
     let sizes = held.sizes().await;

@@ -1,8 +1,8 @@
 //! DescribeQuorum 0-2 (KIP-595, KIP-853): v1 when each replica fetched last, v2 with disks and listeners. Of one node, which decides alone.
 
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
 use crate::shard::node::Node;
+use crate::shard::response::{ResponseSize, read};
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
@@ -16,7 +16,7 @@ const METADATA: (&str, i32) = ("__cluster_metadata", 0);
 pub(crate) async fn handle(
     node: &Node,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeQuorumResponse, WireError> {
     let asked = read::<DescribeQuorumRequest>(request)?;
     let is_metadata = |topic: &QuorumTopic| {

@@ -1,8 +1,8 @@
 //! RemoveRaftVoter 0 (KIP-853): takes a controller's vote. Only a cluster's controllers do that.
 
 use crate::api::cluster::add_raft_voter::ALONE;
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};

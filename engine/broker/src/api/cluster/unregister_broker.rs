@@ -1,8 +1,8 @@
 //! UnregisterBroker 0 (KIP-631): has a cluster forget a broker that is gone. A node alone is all there is.
 
-use crate::network::answer::read;
 use crate::network::request::Request;
 use crate::shard::node::Node;
+use crate::shard::response::read;
 use model::{BrokerId, ErrorCode};
 use wire::WireError;
 use wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};

@@ -2,8 +2,8 @@
 //! changed.
 
 use super::api_versions::features;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
@@ -22,7 +22,7 @@ fn refusal(update: &FeatureUpdate) -> Option<String> {
 
 pub(crate) async fn handle(
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<UpdateFeaturesResponse, WireError> {
     let asked = read::<UpdateFeaturesRequest>(request)?;
     // One that is refused refuses all, as in Kafka.

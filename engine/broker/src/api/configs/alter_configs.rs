@@ -2,11 +2,11 @@
 //! its default.
 
 use crate::api::configs::changes::change_each;
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use metadata::alterations::{check_whole, replace};
-use metadata::permitted::InParts;
+use metadata::authorization::InParts;
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -16,7 +16,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<AlterConfigsResponse, WireError> {
     let mut asked = read::<AlterConfigsRequest>(request)?;
-    let refused = topics.rights(request).withhold(&topics.image(), &mut asked);
+    let refused = topics.authorizer(request).withhold(&topics.image(), &mut asked);
     let resources: Vec<_> =
         asked.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
     let change = |place: usize| {

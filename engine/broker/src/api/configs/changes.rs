@@ -1,12 +1,12 @@
 //! Changing the settings of topics and groups, for both APIs that can.
 
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::named::repeated;
 use metadata::alterations;
 pub(crate) use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use metadata::changes::{self, Refusal};
+use metadata::effective_config::SettingValues;
 use metadata::group_settings;
-use metadata::in_force::SettingValues;
 use model::ErrorCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;

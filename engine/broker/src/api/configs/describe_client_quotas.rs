@@ -1,8 +1,8 @@
 //! DescribeClientQuotas 0-1 (KIP-546): v1 flexible.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
 use metadata::alterations::first_repeated;
 use model::ErrorCode;
 use wire::WireError;
@@ -20,7 +20,7 @@ const SPECIFIED: i8 = 2;
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeClientQuotasResponse, WireError> {
     let asked = read::<DescribeClientQuotasRequest>(request)?;
     let response = match check(&asked.components) {

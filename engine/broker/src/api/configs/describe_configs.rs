@@ -4,15 +4,15 @@ use crate::api::configs::changes::{
     RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
     RESOURCE_TOPIC,
 };
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::broker_settings;
 use crate::metadata::named::each_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
+use metadata::effective_config::{EffectiveConfig, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::image::TIERED;
-use metadata::in_force::{InForce, Source, Value};
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::{ErrorCode, ids};
 use std::borrow::Cow;
@@ -26,12 +26,12 @@ use wire::messages::{
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeConfigsResponse, WireError> {
     let asked = read::<DescribeConfigsRequest>(request)?;
     let shown =
         Shown { documentation: asked.include_documentation, synonyms: asked.include_synonyms };
-    let rights = topics.rights(request);
+    let authorizer = topics.authorizer(request);
     let describe = |resource: DescribeConfigsResource| {
         let wanted = |name: &str| match &resource.configuration_keys {
             Some(keys) if !keys.is_empty() => keys.iter().any(|key| key == name),
@@ -39,9 +39,9 @@ pub(crate) async fn handle(
         };
         let (operation, name) = (Operation::DescribeConfigs, &*resource.resource_name);
         let may = match resource.resource_type {
-            RESOURCE_TOPIC => rights.topic(operation, name),
-            RESOURCE_GROUP => rights.group(operation, name),
-            _ => rights.cluster(operation),
+            RESOURCE_TOPIC => authorizer.topic(operation, name),
+            RESOURCE_GROUP => authorizer.group(operation, name),
+            _ => authorizer.cluster(operation),
         };
         let result = match resource.resource_type {
             _ if may.is_err() => {
@@ -133,7 +133,7 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
         // It is not obeyed here; who is about to move the topic must hear of it all the same.
         set.to_mut().insert(TIERED.to_owned(), "true".to_owned());
     }
-    Ok(entries(InForce { on_topic: &set, on_broker }, TOPIC_SETTINGS, source, shown))
+    Ok(entries(EffectiveConfig { on_topic: &set, on_broker }, TOPIC_SETTINGS, source, shown))
 }
 
 /// A group that is not there may have settings, too.
@@ -142,7 +142,7 @@ fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
         return Err((ErrorCode::InvalidRequest, "the group has no name"));
     }
     let image = topics.image();
-    let in_force = InForce { on_topic: image.on_group(id), on_broker: topics.on_broker() };
+    let in_force = EffectiveConfig { on_topic: image.on_group(id), on_broker: topics.on_broker() };
     let source = |value: &Value| match value.source {
         Source::Topic => SOURCE_GROUP,
         other => other.code(),
@@ -152,7 +152,7 @@ fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
 
 /// Every setting of a resource; `source` is the protocol's number of who set a value.
 fn entries(
-    in_force: InForce<'_>,
+    in_force: EffectiveConfig<'_>,
     settings: &[TopicSetting],
     source: impl Fn(&Value) -> i8,
     shown: Shown,

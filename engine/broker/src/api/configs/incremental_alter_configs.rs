@@ -2,12 +2,12 @@
 //! single settings.
 
 use crate::api::configs::changes::change_each;
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use metadata::alterations::{DELETE, apply, check_changes};
-use metadata::in_force::SettingValues;
-use metadata::permitted::InParts;
+use metadata::authorization::InParts;
+use metadata::effective_config::SettingValues;
 use std::sync::Arc;
 use wire::WireError;
 use wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<IncrementalAlterConfigsResponse, WireError> {
     let mut asked = read::<IncrementalAlterConfigsRequest>(request)?;
-    let refused = topics.rights(request).withhold(&topics.image(), &mut asked);
+    let refused = topics.authorizer(request).withhold(&topics.image(), &mut asked);
     let resources: Vec<_> =
         asked.resources.iter().map(|r| (r.resource_type, r.resource_name.clone())).collect();
     let change = |place: usize| {

@@ -4,9 +4,9 @@ use crate::api::configs::changes::{
     RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
     RESOURCE_TOPIC,
 };
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse};

@@ -1,9 +1,9 @@
 //! DeleteRecords 0-2 (KIP-107). Answered once the new log start is durable on all that are in sync.
 
-use crate::api::rooms::Partitions;
-use crate::network::answer::read;
+use crate::api::context::Partitions;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, Offset};
 use runtime::{Slice, clock};
 use std::collections::BTreeMap;
@@ -24,10 +24,10 @@ pub(crate) async fn handle(
     let asked = read::<DeleteRecordsRequest>(request)?;
     let image = held.image();
     let until = clock::now() + Duration::from_millis(asked.timeout_ms.max(0) as u64);
-    let (mut topics, rights) = (Vec::new(), held.rights(request));
+    let (mut topics, authorizer) = (Vec::new(), held.authorizer(request));
     for topic in each_once_the_last(asked.topics).await {
         let mut partitions = Vec::new();
-        let may = rights.topic(Operation::Delete, &topic.name);
+        let may = authorizer.topic(Operation::Delete, &topic.name);
         for asked in topic.partitions {
             let named = image.topic(&topic.name);
             let known = named.and_then(|t| t.partition(asked.partition_index));

@@ -4,20 +4,22 @@
 //! beside the response head. A fetch that finds too little leaves its token with the partitions; when a
 //! HighWatermark moves its shard reads its part again, and no other does.
 
-use crate::api::authorized::Rights;
+use crate::api::authorizer::Authorizer;
 use crate::api::data::list_offsets::READ_COMMITTED;
-use crate::fetching::fetch_sessions::Part;
-use crate::fetching::parked_fetches::ParkedState;
-use crate::fetching::share::{Entry, FetchShare};
-use crate::fetching::{held_back, nearest, replica_sessions};
-use crate::network::answer::Outcome;
+use crate::fetch::fetch_sessions::Part;
+use crate::fetch::parked_fetches::ParkedState;
+use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
+use crate::fetch::replica_sessions;
+use crate::fetch::shard_part::{Entry, ShardPart};
 use crate::network::request::Request;
 use crate::observe::logging::remedy;
 use crate::observe::stages::Stage;
 use crate::partitions::hosted_partition::{IdleFollower, Role};
-use crate::shard::requests::{OpenRequest, Stale, Token};
+use crate::replication::leader_throttle;
+use crate::replication::replica_selector;
+use crate::shard::response::Outcome;
 use crate::shard::shard::{Message, Shard};
-use access::acl::Operation;
+use auth::acl::Operation;
 use metadata::image::MetadataImage;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
@@ -54,7 +56,7 @@ struct Reading {
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
     let part = if fetch.replica_id >= 0 {
-        let may = Rights::of(request, || shard.image()).cluster(Operation::ClusterAction);
+        let may = Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
         if !shard.node.is_for_brokers(request.listener) || may.is_err() {
             let why = "a client posed as a follower (replica id set); followers come through \
                        inter.broker.listener.name, and need the right ClusterAction";
@@ -155,7 +157,7 @@ async fn serve(
         }
     }
     share.trim(bytes_asked);
-    held_back::count(shard, fetch, &share);
+    leader_throttle::count(shard, fetch, &share);
     if let Some(peer) = consumer {
         let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
         shard.lingers.on_answer(peer, has_lingered, clock::now(), tail);
@@ -192,7 +194,7 @@ async fn gather(
     open: &OpenRequest<'_>,
     reading: Reading,
     stale: Stale,
-    share: &mut FetchShare,
+    share: &mut ShardPart,
 ) {
     if stale.others {
         shard.give_back_shares(share.others.drain(..));
@@ -200,9 +202,9 @@ async fn gather(
     share.clear_own();
     let all = shard.image();
     // Who copies partitions was looked at before.
-    let rights = Rights::of(request, || Arc::clone(&all));
+    let authorizer = Authorizer::of(request, || Arc::clone(&all));
     let topics = fetch.partitions().filter(|_| fetch.replica_id < 0).map(|asked| asked.topic);
-    let image = rights.seen(Arc::clone(&all), Operation::Read, topics);
+    let image = authorizer.seen(Arc::clone(&all), Operation::Read, topics);
     let mut owners = 0u64;
     for (index, asked) in fetch.partitions().enumerate() {
         match image.resolve(asked.topic, asked.partition) {
@@ -210,7 +212,7 @@ async fn gather(
             Err(error) => {
                 let why = match fetch.replica_id {
                     0.. => error,
-                    _ => rights.why_unseen(&all, Operation::Read, asked.topic, error),
+                    _ => authorizer.why_unseen(&all, Operation::Read, asked.topic, error),
                 };
                 share.push(index as u32, FetchResult::refused(why), 0);
             }
@@ -251,7 +253,7 @@ pub(crate) fn read_owned(
     request: Request,
     image: Arc<MetadataImage>,
     token: Token,
-    mut share: Box<FetchShare>,
+    mut share: Box<ShardPart>,
 ) {
     let (bytes_max, wait) = share.asked.take().expect("the sender says what it wants");
     shard.give_back_shares(share.others.drain(..));
@@ -312,7 +314,7 @@ fn read_cached(
     image: &MetadataImage,
     fetch: &FetchRequest<'_>,
     reading: Reading,
-    share: &mut FetchShare,
+    share: &mut ShardPart,
 ) -> bool {
     let (entries_before, pieces_before, bytes_before) =
         (share.entries.len(), share.pieces.len(), share.bytes);
@@ -357,7 +359,7 @@ async fn read_with_disk(
     image: &MetadataImage,
     fetch: &FetchRequest<'_>,
     reading: Reading,
-    share: &mut FetchShare,
+    share: &mut ShardPart,
 ) {
     // A few records keep all that was read to find them.
     let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
@@ -420,7 +422,7 @@ fn begin(
     asked: &FetchPartition<'_>,
     fetch: &FetchRequest<'_>,
     reading: Reading,
-    share: &mut FetchShare,
+    share: &mut ShardPart,
 ) -> (FetchResult, Offset) {
     let copied = (fetch.replica_id >= 0).then(|| begin_copy(shard, hosted, asked, fetch, reading));
     if let Some(Err(error)) = copied {
@@ -447,7 +449,7 @@ fn begin(
             Err(ErrorCode::NotLeaderOrFollower)
         }
         None if hosted.role() == Role::Follows => {
-            nearest::check_follower(shard, hosted, from, epoch)
+            replica_selector::check_follower(shard, hosted, from, epoch)
         }
         // The leader hears of it only once the files are gone.
         None if from < hosted.log.log_start() && leader.check_epoch(epoch).is_ok() => {
@@ -466,7 +468,7 @@ fn begin(
         log_start_offset: leader.log_start().0,
         diverging,
         preferred_read_replica: is_sent_on
-            .then(|| nearest::nearer(shard, hosted, fetch.rack_id, from))
+            .then(|| replica_selector::nearer(shard, hosted, fetch.rack_id, from))
             .flatten(),
         records_bytes: 0,
     };
@@ -477,7 +479,7 @@ fn begin(
     }
     let below = match copied {
         // Later: others need the way more.
-        Some(_) if held_back::is_held_back(shard, hosted, from) => from,
+        Some(_) if leader_throttle::is_held_back(shard, hosted, from) => from,
         // All that is never taken back.
         Some(_) => leader.written(),
         None => sure_end.unwrap_or(from),
@@ -523,14 +525,14 @@ fn begin_copy(
 }
 
 /// Bytes this partition may add; `None` once the response is full.
-fn budget(asked: &FetchPartition<'_>, reading: Reading, share: &FetchShare) -> Option<usize> {
+fn budget(asked: &FetchPartition<'_>, reading: Reading, share: &ShardPart) -> Option<usize> {
     let left = reading.bytes_max.saturating_sub(share.bytes);
     (left > 0 || share.bytes == 0)
         .then(|| left.min(usize::try_from(asked.partition_max_bytes).unwrap_or(0)))
 }
 
 fn finish(
-    share: &mut FetchShare,
+    share: &mut ShardPart,
     hosted: &Hosted,
     fetch: &FetchRequest<'_>,
     reading: Reading,
@@ -555,7 +557,7 @@ fn finish(
 /// What this shard read for a fetch, and what others did.
 struct Parts<'a> {
     own: (&'a [Entry], &'a [SharedBytes], &'a [AbortedTransaction]),
-    others: &'a [Box<FetchShare>],
+    others: &'a [Box<ShardPart>],
 }
 
 impl<'a> Parts<'a> {
@@ -577,10 +579,10 @@ impl<'a> Parts<'a> {
 }
 
 /// Notes where each partition of the request was answered for.
-fn put_in_order(share: &mut FetchShare, partitions: usize) {
+fn put_in_order(share: &mut ShardPart, partitions: usize) {
     // A partition nobody answered for is being created or deleted just now.
     share.order.resize(partitions, (u32::MAX, 0));
-    let FetchShare { entries, others, order, .. } = share;
+    let ShardPart { entries, others, order, .. } = share;
     let mut place = |number: usize, entries: &[Entry]| {
         for (at, entry) in entries.iter().enumerate() {
             order[entry.index as usize] = (number as u32, at as u32);
@@ -596,11 +598,11 @@ fn respond(
     fetch: &FetchRequest<'_>,
     mut top: FetchHead<'_>,
     part: Option<Part>,
-    share: &mut FetchShare,
+    share: &mut ShardPart,
 ) -> Outcome {
     let partitions = if top.error == ErrorCode::None { fetch.partitions().count() } else { 0 };
     put_in_order(share, partitions);
-    let FetchShare { entries, others, order, cuts, aborted, .. } = share;
+    let ShardPart { entries, others, order, cuts, aborted, .. } = share;
     let (order, cuts_of) = (&*order, cuts);
     let read = Parts { own: (entries, &share.pieces, aborted), others };
     let gone = FetchResult::refused(ErrorCode::UnknownTopicOrPartition);

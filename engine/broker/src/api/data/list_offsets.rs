@@ -1,12 +1,12 @@
 //! ListOffsets 1-11: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered offsets,
 //! v10 timeout, v11 what is not tiered yet (KIP-1023), which Kafka's followers send unasked. Timestamps are found exactly, inside batches.
 
-use crate::api::rooms::Partitions;
+use crate::api::context::Partitions;
 use crate::metadata::named::repeated;
-use crate::network::answer::read;
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, Offset};
 use runtime::budget::Budget;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,9 @@ pub(crate) async fn handle(
     let asked = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
     let read_committed = asked.isolation_level == READ_COMMITTED;
-    let rights = held.rights(request);
+    let authorizer = held.authorizer(request);
     let may_copy =
-        || held.is_for_brokers(request) && rights.cluster(Operation::ClusterAction).is_ok();
+        || held.is_for_brokers(request) && authorizer.cluster(Operation::ClusterAction).is_ok();
     let is_replica = asked.replica_id >= 0 && may_copy();
     // Topics by number: a name may be long, and is not kept for each of its partitions.
     let numbers: Vec<usize> = {
@@ -54,7 +54,7 @@ pub(crate) async fn handle(
     let (repeated, mut told) = (repeated(named).await, BTreeSet::new());
     let mut topics = Vec::new();
     for (topic, number) in asked.topics.into_iter().zip(numbers) {
-        if let Err(error) = rights.topic(Operation::Describe, &topic.name) {
+        if let Err(error) = authorizer.topic(Operation::Describe, &topic.name) {
             topics.push(topic_refused(topic, error));
             continue;
         }

@@ -1,11 +1,11 @@
 //! OffsetForLeaderEpoch 2-4 (KIP-101, KIP-320): v3 replica id, v4 flexible. Answers the largest epoch
 //! at or below the asked one, and where it ended.
 
-use crate::api::rooms::Partitions;
-use crate::network::answer::read;
+use crate::api::context::Partitions;
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, LeaderEpoch};
 use runtime::Slice;
 use wire::WireError;
@@ -21,12 +21,12 @@ pub(crate) async fn handle(
     let asked = read::<OffsetForLeaderEpochRequest>(request)?;
     let image = held.image();
     let (mut topics, mut slice) = (Vec::new(), Slice::begin());
-    let rights = held.rights(request);
+    let authorizer = held.authorizer(request);
     // Also whoever copies partitions asks.
-    let copies = rights.cluster(Operation::ClusterAction).is_ok();
+    let copies = authorizer.cluster(Operation::ClusterAction).is_ok();
     let is_cut_off = held.is_cut_off();
     for topic in asked.topics {
-        let may = rights
+        let may = authorizer
             .topic(Operation::Describe, &topic.topic)
             .or(copies.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed));
         // Nobody is asked about topics that there are not.

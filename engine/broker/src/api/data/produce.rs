@@ -3,17 +3,17 @@
 //! The shard that reads the request appends what it owns and hands the frame, uncopied, to the
 //! shards that own the rest; each answers partition by partition.
 
-use crate::api::authorized::Rights;
+use crate::api::authorizer::Authorizer;
 use crate::coordinators::transactions::{Target, prove};
-use crate::network::answer::Outcome;
+use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;
 use crate::observe::stages::Stage;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
-use crate::shard::proofs::Proofs;
-use crate::shard::requests::Token;
+use crate::shard::response::Outcome;
 use crate::shard::shard::{Message, Shard};
-use access::acl::Operation;
+use crate::shard::verification::Verifications;
+use auth::acl::Operation;
 use coordinator::ClientVersion;
 use metadata::image::{MetadataImage, TopicImage};
 use model::limits::DECOMPRESSED_BYTES_MAX;
@@ -46,8 +46,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         return Ok(Outcome::Close(why));
     }
     let image = shard.image();
-    let rights = Rights::of(request, || Arc::clone(&image));
-    if let Err(error) = check_transactional(&rights, &produce) {
+    let authorizer = Authorizer::of(request, || Arc::clone(&image));
+    if let Err(error) = check_transactional(&authorizer, &produce) {
         let refused = vec![ProduceResult::refused(error, None); partitions];
         return Ok(outcome(shard, request, &produce, &refused));
     }
@@ -55,14 +55,14 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let proofs = match &turn {
         Some(turn) => {
             turn.come().await;
-            prove_all(shard, &rights, &produce, request.version).await
+            prove_all(shard, &authorizer, &produce, request.version).await
         }
-        None => Proofs::default(),
+        None => Verifications::default(),
     };
     let open = shard.requests.open(partitions);
     let all = shard.image();
     let topics = produce.partitions().map(|partition| partition.topic);
-    let image = rights.seen(Arc::clone(&all), Operation::Write, topics);
+    let image = authorizer.seen(Arc::clone(&all), Operation::Write, topics);
     let appends = clock::now();
     let appending = Appending {
         shard,
@@ -72,7 +72,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         token: open.token,
         proofs: &proofs,
         others: Cell::new(0),
-        rights: Some((&rights, &all)),
+        authorizer: Some((&authorizer, &all)),
     };
     appending.all(appends).await;
     shard.stages().ended(Stage::Append, appends);
@@ -102,14 +102,17 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
 }
 
 /// Whether its sender may write in the transaction that its batches are part of. One that names none could be anybody's.
-fn check_transactional(rights: &Rights, produce: &ProduceRequest<'_>) -> Result<(), ErrorCode> {
+fn check_transactional(
+    authorizer: &Authorizer,
+    produce: &ProduceRequest<'_>,
+) -> Result<(), ErrorCode> {
     let is_transactional = |asked: ProducePartition<'_>| {
         let first = RecordBatch::split_first(asked.records.unwrap_or_default());
         first.is_ok_and(|(batch, _)| batch.is_transactional())
     };
     match produce.transactional_id() {
-        Some(id) => rights.transactional_id(Operation::Write, &id),
-        None if rights.are_bounded() && produce.partitions().any(is_transactional) => {
+        Some(id) => authorizer.transactional_id(Operation::Write, &id),
+        None if authorizer.are_bounded() && produce.partitions().any(is_transactional) => {
             Err(ErrorCode::TransactionalIdAuthorizationFailed)
         }
         None => Ok(()),
@@ -160,7 +163,7 @@ pub(crate) fn append_owned(
     request: Request,
     image: Arc<MetadataImage>,
     token: Token,
-    proofs: Proofs,
+    proofs: Verifications,
 ) {
     let began = clock::now();
     let turn = shard.produces.turn_behind(request.peer);
@@ -176,7 +179,7 @@ pub(crate) fn append_owned(
             token,
             proofs,
             others,
-            rights: None,
+            authorizer: None,
         };
         match appending.at_once(began) {
             None => {
@@ -202,7 +205,7 @@ pub(crate) fn append_owned(
             token,
             proofs,
             others,
-            rights: None,
+            authorizer: None,
         };
         appending.in_slices(from).await;
         shard.stages().ended(Stage::Append, began);
@@ -224,11 +227,11 @@ struct Appending<'a> {
     produce: &'a ProduceRequest<'a>,
     image: &'a MetadataImage,
     token: Token,
-    proofs: &'a Proofs,
+    proofs: &'a Verifications,
     /// Other shards that own some, by number modulo 64.
     others: Cell<u64>,
     /// Of its sender, and all topics; only where the request came.
-    rights: Option<(&'a Rights, &'a MetadataImage)>,
+    authorizer: Option<(&'a Authorizer, &'a MetadataImage)>,
 }
 
 impl Appending<'_> {
@@ -302,10 +305,10 @@ impl Appending<'_> {
         let (index, is_here) = (index as u32, usize::from(self.token.shard) == self.shard.id());
         let result = match resolve(self.image, &asked) {
             Err(error) if is_here => {
-                let why = |(rights, all): (&Rights, &MetadataImage)| {
-                    rights.why_unseen(all, Operation::Write, asked.topic, error)
+                let why = |(authorizer, all): (&Authorizer, &MetadataImage)| {
+                    authorizer.why_unseen(all, Operation::Write, asked.topic, error)
                 };
-                Some(ProduceResult::refused(self.rights.map_or(error, why), None))
+                Some(ProduceResult::refused(self.authorizer.map_or(error, why), None))
             }
             Ok((topic, id)) => match self.shard.owner_of(id) {
                 owner if owner == self.shard.id() => {
@@ -389,10 +392,10 @@ impl Appending<'_> {
 /// with a partition otherwise is found later.
 async fn prove_all(
     shard: &Rc<Shard>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     produce: &ProduceRequest<'_>,
     version: i16,
-) -> Proofs {
+) -> Verifications {
     // By the time of the append they may be known, and would have no proof.
     let mut unknown = Vec::new();
     let targets: Vec<Target> = {
@@ -400,7 +403,7 @@ async fn prove_all(
         let target = |(index, asked): (usize, ProducePartition<'_>)| {
             let resolved = resolve(&image, &asked);
             let (topic, id) = resolved.map_err(|error| unknown.push((index as u32, error))).ok()?;
-            rights.topic(Operation::Write, &topic.name).ok()?;
+            authorizer.topic(Operation::Write, &topic.name).ok()?;
             let (batch, _) = RecordBatch::split_first(asked.records?).ok()?;
             let producer = batch.producer().filter(|_| batch.is_transactional())?;
             Some(Target { index: index as u32, id, producer })

@@ -1,10 +1,10 @@
 //! ConsumerGroupDescribe 0-1 (KIP-848): v1 which protocol each member speaks (KIP-1099).
 
+use crate::api::context::Groups;
 use crate::api::groups::described::{ShownGroup, describe_each};
-use crate::api::rooms::Groups;
 use crate::coordinators::state_log::Here;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
 use coordinator::GroupCoordinator;
 use wire::WireError;
 use wire::messages::{
@@ -15,15 +15,15 @@ use wire::messages::{
 pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<ConsumerGroupDescribeResponse, WireError> {
     let ConsumerGroupDescribeRequest { group_ids, include_authorized_operations } = read(request)?;
     let show = |c: &GroupCoordinator, id: &str, here: Here<'_>| {
         c.describe_consumer_group(id, &here.topics())
     };
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let groups =
-        describe_each(groups, &rights, group_ids, include_authorized_operations, size, show);
+        describe_each(groups, &authorizer, group_ids, include_authorized_operations, size, show);
     Ok(ConsumerGroupDescribeResponse { groups: groups.await?, ..Default::default() })
 }
 

@@ -1,10 +1,10 @@
 //! ConsumerGroupHeartbeat 0-1 (KIP-848): v1 regular expressions, and members choose their own ids (KIP-1082).
 
-use crate::api::rooms::Groups;
+use crate::api::context::Groups;
 use crate::coordinators::groups::KnownTopics;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use metadata::features::CONSUMER_GROUPS;
 use wire::WireError;
 use wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
@@ -14,11 +14,12 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<ConsumerGroupHeartbeatResponse, WireError> {
     let asked = read::<ConsumerGroupHeartbeatRequest>(request)?;
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let mut wanted = asked.subscribed_topic_names.iter().flatten();
-    let sees_all = wanted.try_for_each(|name| rights.topic(Operation::Describe, name));
+    let sees_all = wanted.try_for_each(|name| authorizer.topic(Operation::Describe, name));
     let is_on = groups.check_protocol(CONSUMER_GROUPS);
-    if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)).and(sees_all) {
+    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &asked.group_id)).and(sees_all)
+    {
         return Ok(ConsumerGroupHeartbeatResponse {
             error_code: error.code(),
             ..Default::default()
@@ -27,9 +28,9 @@ pub(crate) async fn handle(
     let (client, version, group) = (request.client(), request.version, asked.group_id.clone());
     let step = groups.step(&group, move |here, coordinator, now| {
         let may_see: &dyn Fn(&str) -> bool =
-            &|name| rights.topic(Operation::Describe, name).is_ok();
+            &|name| authorizer.topic(Operation::Describe, name).is_ok();
         let topics =
-            KnownTopics { image: here.image(), sight: rights.are_bounded().then_some(may_see) };
+            KnownTopics { image: here.image(), sight: authorizer.are_bounded().then_some(may_see) };
         coordinator.consumer_heartbeat(now, version, &asked, &client, &topics)
     });
     let response = step.await.unwrap_or_else(|error| ConsumerGroupHeartbeatResponse {

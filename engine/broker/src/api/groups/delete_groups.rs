@@ -1,10 +1,10 @@
 //! DeleteGroups 0-2: v2 flexible.
 
-use crate::api::rooms::{Groups, Shares};
+use crate::api::context::{Groups, Shares};
 use crate::metadata::named::each_once;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use wire::WireError;
 use wire::messages::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 
@@ -15,9 +15,9 @@ pub(crate) async fn handle(
 ) -> Result<DeleteGroupsResponse, WireError> {
     let asked = read::<DeleteGroupsRequest>(request)?;
     let mut results = Vec::new();
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     for group_id in each_once(asked.groups_names).await {
-        if let Err(error) = rights.group(Operation::Delete, &group_id) {
+        if let Err(error) = authorizer.group(Operation::Delete, &group_id) {
             results.push(DeletableGroupResult { group_id, error_code: error.code() });
             continue;
         }

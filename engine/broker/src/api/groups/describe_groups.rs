@@ -1,12 +1,12 @@
 //! DescribeGroups 0-6: v3 authorized operations, v4 static members, v5 flexible, v6 an error for groups
 //! that are not there (KIP-1043).
 
-use crate::api::authorized::if_asked;
-use crate::api::rooms::Groups;
+use crate::api::authorizer::if_asked;
+use crate::api::context::Groups;
 use crate::metadata::named::each_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use wire::WireError;
 use wire::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -15,23 +15,23 @@ use wire::messages::{
 pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeGroupsResponse, WireError> {
     let asked = read::<DescribeGroupsRequest>(request)?;
-    let (version, rights) = (request.version, groups.rights(request));
+    let (version, authorizer) = (request.version, groups.authorizer(request));
     let mut described_groups = Vec::new();
     for id in each_once(asked.groups).await {
         let group = id.clone();
         let step = groups.step(&id, move |_, c, _| c.describe(version, &group));
         let refused =
             |error_code| DescribedGroup { error_code, group_id: id.clone(), ..Default::default() };
-        let may = rights.group(Operation::Describe, &id);
+        let may = authorizer.group(Operation::Describe, &id);
         let described = match step.await {
             _ if may.is_err() => refused(may.unwrap_err().code()),
             Ok(shown) => DescribedGroup {
                 authorized_operations: if_asked(
                     asked.include_authorized_operations && shown.error_code == 0,
-                    || rights.to_group(&id),
+                    || authorizer.to_group(&id),
                 ),
                 ..shown
             },

@@ -1,11 +1,11 @@
 //! Groups that a request names, each once, as its coordinator shows it.
 
-use crate::api::authorized::{Rights, if_asked};
-use crate::api::rooms::Groups;
+use crate::api::authorizer::{Authorizer, if_asked};
+use crate::api::context::Groups;
 use crate::coordinators::state_log::Here;
 use crate::metadata::named::each_once;
-use crate::network::answer::AnswerSize;
-use access::acl::Operation;
+use crate::shard::response::ResponseSize;
+use auth::acl::Operation;
 use coordinator::GroupCoordinator;
 use model::ErrorCode;
 use wire::WireError;
@@ -23,10 +23,10 @@ pub(crate) trait ShownGroup: Default + Send + 'static {
 /// All of them, in the order asked for.
 pub(crate) async fn describe_each<G: ShownGroup>(
     groups: Groups<'_>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     ids: Vec<String>,
     wants_operations: bool,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
     show: fn(&GroupCoordinator, &str, Here<'_>) -> G,
 ) -> Result<Vec<G>, WireError> {
     let mut shown = Vec::new();
@@ -38,15 +38,17 @@ pub(crate) async fn describe_each<G: ShownGroup>(
             *group.head().0 = error.code();
             group
         };
-        let may = rights.group(Operation::Describe, &id);
+        let may = authorizer.group(Operation::Describe, &id);
         let mut group = match step.await {
             _ if may.is_err() => refused(may.unwrap_err()),
             _ if id.is_empty() => refused(ErrorCode::InvalidGroupId),
-            Ok(group) => rights.see_topics(group.topics()).map(|()| group).unwrap_or_else(refused),
+            Ok(group) => {
+                authorizer.see_topics(group.topics()).map(|()| group).unwrap_or_else(refused)
+            }
             Err(error) => refused(error),
         };
         let (error_code, group_id, operations) = group.head();
-        *operations = if_asked(wants_operations && *error_code == 0, || rights.to_group(&id));
+        *operations = if_asked(wants_operations && *error_code == 0, || authorizer.to_group(&id));
         *group_id = id;
         size.add(group.bytes()).await?;
         shown.push(group);

@@ -1,11 +1,11 @@
 //! FindCoordinator 0-6: v1 key type, v3 flexible, v4 several keys (KIP-699). The
 //! coordinator is whoever leads the partition that the key lives in.
 
-use crate::api::rooms::{Groups, Shares, Transactions};
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::{Groups, Shares, Transactions};
 use crate::network::request::Request;
 use crate::shard::node::Node;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
@@ -17,13 +17,13 @@ const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;
 
 /// Where the keys of each type live.
-type Rooms<'a> = (Groups<'a>, Transactions<'a>, Shares<'a>);
+type Contexts<'a> = (Groups<'a>, Transactions<'a>, Shares<'a>);
 
 pub(crate) async fn handle(
     node: &Node,
-    rooms: Rooms<'_>,
+    rooms: Contexts<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<FindCoordinatorResponse, WireError> {
     let asked = read::<FindCoordinatorRequest>(request)?;
     if request.version >= 4 {
@@ -49,7 +49,7 @@ pub(crate) async fn handle(
 
 async fn find(
     node: &Node,
-    (groups, transactions, shares): Rooms<'_>,
+    (groups, transactions, shares): Contexts<'_>,
     request: &Request,
     key: String,
     key_type: i8,
@@ -60,11 +60,11 @@ async fn find(
         error_message: Some(why.to_owned()),
         ..Default::default()
     };
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let may = match key_type {
-        KEY_TYPE_GROUP => rights.group(Operation::Describe, &key),
-        KEY_TYPE_TRANSACTION => rights.transactional_id(Operation::Describe, &key),
-        KEY_TYPE_SHARE => rights.cluster(Operation::ClusterAction),
+        KEY_TYPE_GROUP => authorizer.group(Operation::Describe, &key),
+        KEY_TYPE_TRANSACTION => authorizer.transactional_id(Operation::Describe, &key),
+        KEY_TYPE_SHARE => authorizer.cluster(Operation::ClusterAction),
         _ => Ok(()),
     };
     if let Err(error) = may {
@@ -77,7 +77,7 @@ async fn find(
         _ => return refused(key, ErrorCode::InvalidRequest, "unknown type of key"),
     };
     match partition {
-        Ok(partition) => match node.told_leader(request, &groups.image(), partition) {
+        Ok(partition) => match node.advertised_leader(request, &groups.image(), partition) {
             Some(told) => Coordinator {
                 key,
                 node_id: told.id,

@@ -1,9 +1,9 @@
 //! Heartbeat 0-4: v3 static members, v4 flexible.
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -13,7 +13,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<HeartbeatResponse, WireError> {
     let asked = read::<HeartbeatRequest>(request)?;
-    if let Err(error) = groups.rights(request).group(Operation::Read, &asked.group_id) {
+    if let Err(error) = groups.authorizer(request).group(Operation::Read, &asked.group_id) {
         return Ok(HeartbeatResponse { error_code: error.code(), ..Default::default() });
     }
     let group = asked.group_id.clone();

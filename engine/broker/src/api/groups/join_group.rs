@@ -1,10 +1,10 @@
 //! JoinGroup 0-9: v1 rebalance timeout, v4 two-step member ids (KIP-394), v5 static members (KIP-345),
 //! v6 flexible, v7 protocol type, v8 reason, v9 skip assignment (KIP-814).
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::Answer;
 use wire::WireError;
 use wire::messages::{JoinGroupRequest, JoinGroupResponse};
@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     request: Request,
 ) -> Result<JoinGroupResponse, WireError> {
     let asked = read::<JoinGroupRequest>(&request)?;
-    let may = groups.rights(&request).group(Operation::Read, &asked.group_id);
+    let may = groups.authorizer(&request).group(Operation::Read, &asked.group_id);
     let (client, version) = (request.client(), request.version);
     drop(request);
     let (group, member_id) = (asked.group_id.clone(), asked.member_id.clone());

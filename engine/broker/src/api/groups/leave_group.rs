@@ -1,9 +1,9 @@
 //! LeaveGroup 0-5: v3 several members, also by instance id, v4 flexible, v5 reason.
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use wire::WireError;
 use wire::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
@@ -12,7 +12,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<LeaveGroupResponse, WireError> {
     let asked = read::<LeaveGroupRequest>(request)?;
-    if let Err(error) = groups.rights(request).group(Operation::Read, &asked.group_id) {
+    if let Err(error) = groups.authorizer(request).group(Operation::Read, &asked.group_id) {
         return Ok(LeaveGroupResponse { error_code: error.code(), ..Default::default() });
     }
     let (group, version) = (asked.group_id.clone(), request.version);

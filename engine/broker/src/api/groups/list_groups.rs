@@ -1,16 +1,16 @@
 //! ListGroups 0-5: v3 flexible, v4 states (KIP-518), v5 types (KIP-848).
 
-use crate::api::rooms::Groups;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use wire::WireError;
 use wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
 pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<ListGroupsResponse, WireError> {
     let asked = read::<ListGroupsRequest>(request)?;
     let mut response = ListGroupsResponse::default();
@@ -24,9 +24,9 @@ pub(crate) async fn handle(
             Err(error) => response.error_code = error.code(),
         }
     }
-    let rights = groups.rights(request);
-    if rights.cluster(Operation::Describe).is_err() {
-        response.groups.retain(|one| rights.group(Operation::Describe, &one.group_id).is_ok());
+    let authorizer = groups.authorizer(request);
+    if authorizer.cluster(Operation::Describe).is_err() {
+        response.groups.retain(|one| authorizer.group(Operation::Describe, &one.group_id).is_ok());
     }
     response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     Ok(response)

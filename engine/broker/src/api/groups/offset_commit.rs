@@ -1,10 +1,10 @@
 //! OffsetCommit 2-10: v5 no retention of one's own, v6 leader epochs, v7 static members, v8 flexible,
 //! v9 errors of KIP-848, v10 topic ids.
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::ErrorCode;
 use std::rc::Rc;
 use wire::WireError;
@@ -33,15 +33,16 @@ pub(crate) async fn handle(
             topic.name = known.map(|known| known.name.to_string()).unwrap_or_default();
         }
     }
-    let rights = groups.rights(request);
-    if let Err(error) = rights.group(Operation::Read, &asked.group_id) {
+    let authorizer = groups.authorizer(request);
+    if let Err(error) = authorizer.group(Operation::Read, &asked.group_id) {
         return Ok(refused(&asked, error));
     }
-    let not_read = rights.take_out(&mut asked.topics, |rights, topic| match topic.name.as_str() {
-        // There is none of this id.
-        "" if version >= TOPIC_IDS_SINCE => Ok(()),
-        name => rights.topic(Operation::Read, name),
-    });
+    let not_read =
+        authorizer.take_out(&mut asked.topics, |authorizer, topic| match topic.name.as_str() {
+            // There is none of this id.
+            "" if version >= TOPIC_IDS_SINCE => Ok(()),
+            name => authorizer.topic(Operation::Read, name),
+        });
     let asked = Rc::new(asked);
     let of = |topic: &OffsetCommitTopic| {
         let beside = asked.group_id.len() + topic.name.len() + RECORD_BYTES;

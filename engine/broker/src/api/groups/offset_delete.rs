@@ -1,9 +1,9 @@
 //! OffsetDelete 0 (KIP-496).
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
@@ -16,12 +16,12 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<OffsetDeleteResponse, WireError> {
     let mut asked = read::<OffsetDeleteRequest>(request)?;
-    if let Err(error) = groups.rights(request).group(Operation::Delete, &asked.group_id) {
+    if let Err(error) = groups.authorizer(request).group(Operation::Delete, &asked.group_id) {
         return Ok(OffsetDeleteResponse { error_code: error.code(), ..Default::default() });
     }
-    let not_read = groups
-        .rights(request)
-        .take_out(&mut asked.topics, |rights, topic| rights.topic(Operation::Read, &topic.name));
+    let not_read = groups.authorizer(request).take_out(&mut asked.topics, |authorizer, topic| {
+        authorizer.topic(Operation::Read, &topic.name)
+    });
     let group = asked.group_id.clone();
     let deleted = groups
         .step(&group, move |here, coordinator, _| {

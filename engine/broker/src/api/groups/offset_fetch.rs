@@ -1,13 +1,13 @@
 //! OffsetFetch 1-10: v2 null for all topics, v6 flexible, v7 require_stable, v8 several groups
 //! (KIP-709), v9 member epochs, v10 topic ids.
 
-use crate::api::authorized::Rights;
+use crate::api::authorizer::Authorizer;
+use crate::api::context::Groups;
 use crate::api::groups::offset_commit::TOPIC_IDS_SINCE;
-use crate::api::rooms::Groups;
 use crate::metadata::named::{each_once, partitions_once};
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeMap;
 use wire::WireError;
@@ -22,10 +22,10 @@ const GROUP_ERROR_SINCE: i16 = 2;
 pub(crate) async fn handle(
     groups: Groups<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<OffsetFetchResponse, WireError> {
     let asked = read::<OffsetFetchRequest>(request)?;
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     if request.version >= 8 {
         let mut fetched = Vec::new();
         let order = each_once(asked.groups.iter().map(|group| group.group_id.clone())).await;
@@ -36,7 +36,7 @@ pub(crate) async fn handle(
         for mut group in order.iter().filter_map(|id| by_id.remove(id)) {
             let by_id = request.version >= TOPIC_IDS_SINCE;
             let unknown = if by_id { name_topics(groups, &mut group) } else { Vec::new() };
-            let mut found = fetch(groups, &rights, group, asked.require_stable).await;
+            let mut found = fetch(groups, &authorizer, group, asked.require_stable).await;
             if by_id {
                 let image = groups.image();
                 for topic in &mut found.topics {
@@ -57,7 +57,7 @@ pub(crate) async fn handle(
     let topics = asked.topics.clone();
     let group =
         OffsetFetchGroup { group_id: asked.group_id, topics: asked.topics, ..Default::default() };
-    let mut found = fetch(groups, &rights, group, asked.require_stable).await;
+    let mut found = fetch(groups, &authorizer, group, asked.require_stable).await;
     if found.error_code != 0 && request.version < GROUP_ERROR_SINCE {
         found.topics = refused(topics.unwrap_or_default(), found.error_code);
     }
@@ -100,19 +100,19 @@ fn bytes_of(group: &OffsetFetchGroupResponse) -> usize {
 
 async fn fetch(
     groups: Groups<'_>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     mut group: OffsetFetchGroup,
     require_stable: bool,
 ) -> OffsetFetchGroupResponse {
     let group_id = group.group_id.clone();
-    if let Err(error) = rights.group(Operation::Describe, &group_id) {
+    if let Err(error) = authorizer.group(Operation::Describe, &group_id) {
         let error_code = error.code();
         return OffsetFetchGroupResponse { group_id, topics: Vec::new(), error_code };
     }
-    let sees = |rights: &Rights, name: &str| rights.topic(Operation::Describe, name);
+    let sees = |authorizer: &Authorizer, name: &str| authorizer.topic(Operation::Describe, name);
     let wants_all = group.topics.is_none();
     let topics = group.topics.get_or_insert_default();
-    let hidden = rights.take_out(topics, |rights, topic| sees(rights, &topic.name));
+    let hidden = authorizer.take_out(topics, |authorizer, topic| sees(authorizer, &topic.name));
     group.topics = group.topics.filter(|_| !wants_all);
     if let Some(topics) = group.topics {
         let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
@@ -135,7 +135,7 @@ async fn fetch(
     match found {
         Ok(mut topics) => {
             // Who asks for all is told of what it may see.
-            topics.retain(|topic| sees(rights, &topic.name).is_ok());
+            topics.retain(|topic| sees(authorizer, &topic.name).is_ok());
             for (topic, error) in hidden {
                 topics.extend(refused(vec![topic], error.code()));
             }

@@ -1,9 +1,9 @@
 //! SyncGroup 0-5: v3 static members, v4 flexible, v5 protocol type and name (KIP-559).
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::Answer;
 use model::ErrorCode;
 use wire::WireError;
@@ -17,7 +17,7 @@ pub(crate) async fn handle(
     request: Request,
 ) -> Result<SyncGroupResponse, WireError> {
     let asked = read::<SyncGroupRequest>(&request)?;
-    let may = groups.rights(&request).group(Operation::Read, &asked.group_id);
+    let may = groups.authorizer(&request).group(Operation::Read, &asked.group_id);
     let version = request.version;
     drop(request);
     let says_protocol = asked.protocol_type.is_some() && asked.protocol_name.is_some();

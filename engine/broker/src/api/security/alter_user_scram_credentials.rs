@@ -1,9 +1,9 @@
 //! AlterUserScramCredentials 0 (KIP-554): passwords for SCRAM, salted by whoever asks.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use metadata::secured_changes::alter_users;
+use crate::shard::response::read;
+use metadata::security_changes::alter_users;
 use std::collections::BTreeSet;
 use wire::WireError;
 use wire::messages::{

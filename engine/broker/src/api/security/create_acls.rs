@@ -1,11 +1,11 @@
 //! CreateAcls 1-3: v2 flexible.
 
 use super::describe_acls::NO_AUTHORIZER;
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::topics::fresh_id_of_rule;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use metadata::secured_changes::create_acls;
+use crate::shard::response::{ResponseSize, read};
+use metadata::security_changes::create_acls;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
@@ -13,7 +13,7 @@ use wire::messages::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<CreateAclsResponse, WireError> {
     let asked = read::<CreateAclsRequest>(request)?;
     let count = asked.creations.len();

@@ -1,10 +1,10 @@
 //! DeleteAcls 1-3: v2 flexible.
 
 use super::describe_acls::NO_AUTHORIZER;
-use crate::api::rooms::Topics;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use metadata::secured_changes::delete_acls;
+use crate::shard::response::{ResponseSize, read};
+use metadata::security_changes::delete_acls;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse};
@@ -12,7 +12,7 @@ use wire::messages::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsRespon
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DeleteAclsResponse, WireError> {
     let asked = read::<DeleteAclsRequest>(request)?;
     let count = asked.filters.len();

@@ -1,9 +1,9 @@
 //! DescribeAcls 1-3: v2 flexible. Who has no authorizer is told so, as by Kafka.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use metadata::secured_changes::describe_acls;
+use crate::shard::response::{ResponseSize, read};
+use metadata::security_changes::describe_acls;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{AclDescription, DescribeAclsRequest, DescribeAclsResponse};
@@ -14,7 +14,7 @@ pub(crate) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeAclsResponse, WireError> {
     let asked = read::<DescribeAclsRequest>(request)?;
     if topics.node().config.guard.is_none() {

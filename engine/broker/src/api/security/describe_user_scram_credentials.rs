@@ -1,16 +1,16 @@
 //! DescribeUserScramCredentials 0 (KIP-554): by which mechanisms users may log in.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use metadata::secured_changes::describe_users;
+use crate::shard::response::{ResponseSize, read};
+use metadata::security_changes::describe_users;
 use wire::WireError;
 use wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeUserScramCredentialsResponse, WireError> {
     let asked = read::<DescribeUserScramCredentialsRequest>(request)?;
     let named = asked.users.iter().flatten().map(|user| 2 * user.name.len() + 80);

@@ -1,7 +1,7 @@
 //! SaslAuthenticate 0-2: v1 session lifetime (KIP-368), v2 flexible. Where a listener has SASL its connection answers.
 
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};

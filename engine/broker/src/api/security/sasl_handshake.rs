@@ -1,7 +1,7 @@
 //! SaslHandshake 0-1. Where a listener has SASL its connection answers; of others a client is told as by Kafka.
 
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{SaslHandshakeRequest, SaslHandshakeResponse};

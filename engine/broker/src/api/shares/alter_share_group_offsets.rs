@@ -1,10 +1,10 @@
 //! AlterShareGroupOffsets 0 (KIP-932): a group without members, or a new one, begins
 //! elsewhere.
 
-use crate::api::rooms::{Groups, Shares};
-use crate::network::answer::read;
+use crate::api::context::{Groups, Shares};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use metadata::features::SHARE_GROUPS;
 use model::{ErrorCode, TopicId};
 use runtime::Slice;
@@ -20,10 +20,10 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<AlterShareGroupOffsetsResponse, WireError> {
     let asked = read::<AlterShareGroupOffsetsRequest>(request)?;
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let mut response = AlterShareGroupOffsetsResponse::default();
     let is_on = groups.image().check_feature(SHARE_GROUPS);
-    if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)) {
+    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &asked.group_id)) {
         return Ok(AlterShareGroupOffsetsResponse { error_code: error.code(), ..response });
     }
     let image = groups.image();
@@ -58,7 +58,7 @@ pub(crate) async fn handle(
         for partition in topic.partitions {
             let (index, start) = (partition.partition_index, partition.start_offset);
             let place = known.and_then(|topic| topic.partition(index));
-            let may = rights.topic(Operation::Read, &topic.topic_name);
+            let may = authorizer.topic(Operation::Read, &topic.topic_name);
             let altered = match place {
                 _ if may.is_err() => Err(may.unwrap_err()),
                 None => Err(ErrorCode::UnknownTopicOrPartition),

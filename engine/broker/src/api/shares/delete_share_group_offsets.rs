@@ -1,9 +1,9 @@
 //! DeleteShareGroupOffsets 0 (KIP-932): a group without members forgets topics.
 
-use crate::api::rooms::{Groups, Shares};
-use crate::network::answer::read;
+use crate::api::context::{Groups, Shares};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, TopicId};
 use wire::WireError;
 use wire::messages::{
@@ -17,8 +17,8 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<DeleteShareGroupOffsetsResponse, WireError> {
     let asked = read::<DeleteShareGroupOffsetsRequest>(request)?;
-    let rights = groups.rights(request);
-    if let Err(error) = rights.group(Operation::Delete, &asked.group_id) {
+    let authorizer = groups.authorizer(request);
+    if let Err(error) = authorizer.group(Operation::Delete, &asked.group_id) {
         return Ok(DeleteShareGroupOffsetsResponse {
             error_code: error.code(),
             ..Default::default()
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
     let image = groups.image();
     for topic in asked.topics {
         let known = image.topic(&topic.topic_name);
-        let may = rights.topic(Operation::Read, &topic.topic_name);
+        let may = authorizer.topic(Operation::Read, &topic.topic_name);
         let deleted = match known {
             _ if may.is_err() => Err(may.unwrap_err()),
             Some(known) => shares.forget(&asked.group_id, Some(known.id)).await,

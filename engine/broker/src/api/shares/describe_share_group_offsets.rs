@@ -1,10 +1,10 @@
 //! DescribeShareGroupOffsets 0-1 (KIP-932): v1 how many records are not done with (KIP-1226).
 
-use crate::api::authorized::Rights;
-use crate::api::rooms::{Groups, Partitions, Shares};
-use crate::network::answer::{AnswerSize, read};
+use crate::api::authorizer::Authorizer;
+use crate::api::context::{Groups, Partitions, Shares};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use model::{ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use wire::WireError;
@@ -18,15 +18,15 @@ pub(crate) async fn handle(
     shares: Shares<'_>,
     partitions: Partitions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeShareGroupOffsetsResponse, WireError> {
     let asked = read::<DescribeShareGroupOffsetsRequest>(request)?;
     let mut response = DescribeShareGroupOffsetsResponse::default();
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     for group in asked.groups {
         let id = group.group_id.clone();
-        let mut described = match rights.group(Operation::Describe, &id) {
-            Ok(()) => describe(groups, shares, partitions, &rights, group, size).await?,
+        let mut described = match authorizer.group(Operation::Describe, &id) {
+            Ok(()) => describe(groups, shares, partitions, &authorizer, group, size).await?,
             Err(error) => Err(error),
         };
         if asked.with_counts
@@ -61,9 +61,9 @@ async fn describe(
     groups: Groups<'_>,
     shares: Shares<'_>,
     partitions: Partitions<'_>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     ShareOffsetsGroup { group_id, topics }: ShareOffsetsGroup,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<Result<ShareOffsetsGroupResponse, ErrorCode>, WireError> {
     let image = groups.image();
     let known = match shares.states_of(&group_id).await {
@@ -82,13 +82,13 @@ async fn describe(
         None => known
             .iter()
             .filter_map(|(id, all)| Some((image.by_id.get(id)?.name.to_string(), *id, all.clone())))
-            .filter(|(name, ..)| rights.topic(Operation::Describe, name).is_ok())
+            .filter(|(name, ..)| authorizer.topic(Operation::Describe, name).is_ok())
             .collect(),
     };
     let known: BTreeMap<TopicId, Vec<i32>> = known.into_iter().collect();
     let mut shown = ShareOffsetsGroupResponse { group_id, ..Default::default() };
     for (topic_name, topic_id, indexes) in wanted {
-        let may = rights.topic(Operation::Describe, &topic_name);
+        let may = authorizer.topic(Operation::Describe, &topic_name);
         let topic_id = may.map_or(TopicId::ZERO, |()| topic_id);
         size.add(40 + topic_name.len() + 40 * indexes.len()).await?;
         let mut told = Vec::new();

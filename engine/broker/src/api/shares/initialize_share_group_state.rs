@@ -1,8 +1,8 @@
 //! InitializeShareGroupState 0 (KIP-932), of a group coordinator.
 
-use crate::api::rooms::Shares;
-use crate::network::answer::read;
+use crate::api::context::Shares;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{

@@ -1,8 +1,8 @@
 //! ReadShareGroupState 0 (KIP-932), of who leads a partition.
 
-use crate::api::rooms::Shares;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Shares;
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
 use coordinator::{DeliveryBatch, ShareState};
 use model::ErrorCode;
 use wire::WireError;
@@ -14,7 +14,7 @@ use wire::messages::{
 pub(crate) async fn handle(
     shares: Shares<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<ReadShareGroupStateResponse, WireError> {
     let asked = read::<ReadShareGroupStateRequest>(request)?;
     let mut results = Vec::new();

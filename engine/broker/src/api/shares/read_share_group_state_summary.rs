@@ -1,8 +1,8 @@
 //! ReadShareGroupStateSummary 0-1 (KIP-932), of a group coordinator: v1 how much is done with (KIP-1226).
 
-use crate::api::rooms::Shares;
-use crate::network::answer::read;
+use crate::api::context::Shares;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use wire::WireError;
 use wire::messages::{
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, StateSummaryPartition,

@@ -1,11 +1,11 @@
 //! ShareAcknowledge 1-2 (KIP-932): v2 locks that are renewed (KIP-1222). What a ShareFetch says beside, without records.
 
 use super::share_fetch::{Named, Refusal, ask_of, member_of, reads_group, session};
-use crate::api::rooms::Shares;
-use crate::network::answer::read;
+use crate::api::context::Shares;
 use crate::network::request::Request;
-use crate::sharing::share_sessions::ENDS;
-use crate::sharing::work::Given;
+use crate::shard::response::read;
+use crate::shard::share_sessions::ENDS;
+use crate::share_groups::acquisition::Given;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{
@@ -58,14 +58,14 @@ async fn acknowledge(
     request: &Request,
     asked: &ShareAcknowledgeRequest,
 ) -> Result<Vec<Given>, Refusal> {
-    let rights = reads_group(shares, request, asked.group_id.as_deref())?;
+    let authorizer = reads_group(shares, request, asked.group_id.as_deref())?;
     let member = member_of(asked.group_id.as_deref(), asked.member_id.as_deref())?;
     let epoch = asked.share_session_epoch;
     if epoch == 0 {
         let error = ErrorCode::InvalidShareSessionEpoch;
         return Err((error, "only a ShareFetch opens a session"));
     }
-    let mut named = Named::read(&rights, shares.image(), &asked.topics, &[]);
+    let mut named = Named::read(&authorizer, shares.image(), &asked.topics, &[]);
     // Who speaks of a partition does not fetch from it for that.
     named.added.clear();
     let partitions = session(shares, request, &member, epoch, &named)?;

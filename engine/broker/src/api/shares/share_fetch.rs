@@ -3,14 +3,14 @@
 //! What was acknowledged is answered soon after it is safe, also if there are no records yet. `min_bytes` is not waited for:
 //! a member gets what there is.
 
-use crate::api::authorized::Rights;
-use crate::api::rooms::Shares;
-use crate::network::answer::{Outcome, read, respond};
+use crate::api::authorizer::Authorizer;
+use crate::api::context::Shares;
 use crate::network::request::Request;
+use crate::shard::response::{Outcome, read, respond};
 use crate::shard::shard::Shard;
-use crate::sharing::share_sessions::{Change, ENDS, Member, OPENS};
-use crate::sharing::work::{Ask, Given, Take};
-use access::acl::Operation;
+use crate::shard::share_sessions::{Change, ENDS, Member, OPENS};
+use crate::share_groups::acquisition::{Ask, Given, Take};
+use auth::acl::Operation;
 use metadata::features::SHARE_GROUPS;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, TopicRef};
@@ -63,10 +63,10 @@ async fn fetch(
     asked: &ShareFetchRequest,
 ) -> Result<Vec<Given>, Refusal> {
     let shares = Shares(shard);
-    let rights = reads_group(shares, request, asked.group_id.as_deref())?;
+    let authorizer = reads_group(shares, request, asked.group_id.as_deref())?;
     let member = member_of(asked.group_id.as_deref(), asked.member_id.as_deref())?;
     let forgotten = &asked.forgotten_topics_data;
-    let mut named = Named::read(&rights, shares.image(), &asked.topics, forgotten);
+    let mut named = Named::read(&authorizer, shares.image(), &asked.topics, forgotten);
     let mut partitions = asked.topics.iter().flat_map(|topic| &topic.partitions);
     let says = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
     if asked.share_session_epoch == OPENS && says {
@@ -78,7 +78,7 @@ async fn fetch(
         && (epoch == OPENS || !shard.share_sessions.has_all(&member, &named.added));
     let mut partitions = session(shares, request, &member, epoch, &named)?;
     if epoch != ENDS {
-        named.refuse_unreadable(&rights, &shares.image(), &mut partitions);
+        named.refuse_unreadable(&authorizer, &shares.image(), &mut partitions);
     }
     let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
     let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
@@ -153,11 +153,11 @@ pub(super) fn reads_group(
     shares: Shares<'_>,
     request: &Request,
     group: Option<&str>,
-) -> Result<Rights, Refusal> {
-    let rights = shares.rights(request);
+) -> Result<Authorizer, Refusal> {
+    let authorizer = shares.authorizer(request);
     let is_on = shares.image().check_feature(SHARE_GROUPS);
-    let may = is_on.and(rights.group(Operation::Read, group.unwrap_or_default()));
-    may.map(|()| rights).map_err(|error| (error, error.meaning()))
+    let may = is_on.and(authorizer.group(Operation::Read, group.unwrap_or_default()));
+    may.map(|()| authorizer).map_err(|error| (error, error.meaning()))
 }
 
 /// The partitions that a request names.
@@ -175,13 +175,13 @@ impl Named {
     /// A session outlasts the right to read what is in it, and may be somebody else's.
     fn refuse_unreadable(
         &mut self,
-        rights: &Rights,
+        authorizer: &Authorizer,
         image: &MetadataImage,
         of_session: &mut Vec<TopicPartition>,
     ) {
-        let mut refused = BTreeMap::from_iter(rights.take_out(of_session, |rights, id| {
+        let mut refused = BTreeMap::from_iter(authorizer.take_out(of_session, |authorizer, id| {
             let topic = image.by_id.get(&id.topic_id);
-            topic.map_or(Ok(()), |topic| rights.topic(Operation::Read, &topic.name))
+            topic.map_or(Ok(()), |topic| authorizer.topic(Operation::Read, &topic.name))
         }));
         for named in &self.unknown {
             refused.remove(&named.id);
@@ -190,14 +190,14 @@ impl Named {
     }
 
     pub(super) fn read(
-        rights: &Rights,
+        authorizer: &Authorizer,
         all: Arc<MetadataImage>,
         topics: &[ShareFetchTopic],
         forgotten: &[TopicIdPartitions],
     ) -> Self {
         let mut named = Self::default();
         let ids = topics.iter().map(|topic| TopicRef::Id(topic.topic_id));
-        let image = rights.seen(Arc::clone(&all), Operation::Read, ids);
+        let image = authorizer.seen(Arc::clone(&all), Operation::Read, ids);
         for topic in topics {
             for partition in &topic.partitions {
                 let index = partition.partition_index;
@@ -205,7 +205,7 @@ impl Named {
                 let batches = &partition.acknowledgement_batches;
                 let of = TopicRef::Id(topic.topic_id);
                 if let Err(error) = image.resolve(of, index) {
-                    let error = rights.why_unseen(&all, Operation::Read, of, error);
+                    let error = authorizer.why_unseen(&all, Operation::Read, of, error);
                     let acknowledged = (!batches.is_empty()).then_some(error);
                     named.unknown.push(Given { acknowledged, ..Given::nothing(id, error) });
                     continue;

@@ -1,9 +1,9 @@
 //! ShareGroupHeartbeat 1 (KIP-932).
 
-use crate::api::rooms::Groups;
-use crate::network::answer::read;
+use crate::api::context::Groups;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use metadata::features::SHARE_GROUPS;
 use wire::WireError;
 use wire::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
@@ -13,11 +13,12 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<ShareGroupHeartbeatResponse, WireError> {
     let asked = read::<ShareGroupHeartbeatRequest>(request)?;
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let mut wanted = asked.subscribed_topic_names.iter().flatten();
-    let sees_all = wanted.try_for_each(|name| rights.topic(Operation::Describe, name));
+    let sees_all = wanted.try_for_each(|name| authorizer.topic(Operation::Describe, name));
     let is_on = groups.image().check_feature(SHARE_GROUPS);
-    if let Err(error) = is_on.and(rights.group(Operation::Read, &asked.group_id)).and(sees_all) {
+    if let Err(error) = is_on.and(authorizer.group(Operation::Read, &asked.group_id)).and(sees_all)
+    {
         return Ok(ShareGroupHeartbeatResponse { error_code: error.code(), ..Default::default() });
     }
     let answer = groups.share_heartbeat(asked, request.client());

@@ -1,8 +1,8 @@
 //! WriteShareGroupState 0-1 (KIP-932), of who leads a partition: v1 how much is done with (KIP-1226).
 
-use crate::api::rooms::Shares;
-use crate::network::answer::read;
+use crate::api::context::Shares;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use coordinator::{DeliveryBatch, ShareStateUpdate};
 use model::ErrorCode;
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! StreamsGroupHeartbeat 0-1: v1 the acceptable lag in 64 bits (KIP-1071). Makes the topics that the application lacks.
 
-use crate::api::rooms::{Groups, Topics};
+use crate::api::context::{Groups, Topics};
 use crate::api::topics::create_topics::make_for_client;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use metadata::features::STREAMS_GROUPS;
 use model::ErrorCode;
 use wire::WireError;
@@ -22,11 +22,13 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<StreamsGroupHeartbeatResponse, WireError> {
     let asked = read::<StreamsGroupHeartbeatRequest>(request)?;
-    let rights = groups.rights(request);
+    let authorizer = groups.authorizer(request);
     let parts = asked.topology.iter().flat_map(|topology| &topology.subtopologies);
     let is_on = groups.check_protocol(STREAMS_GROUPS);
-    let may = is_on.and(rights.group(Operation::Read, &asked.group_id));
-    if let Err(error) = may.and_then(|()| rights.see_topics(parts.flat_map(Subtopology::topics))) {
+    let may = is_on.and(authorizer.group(Operation::Read, &asked.group_id));
+    if let Err(error) =
+        may.and_then(|()| authorizer.see_topics(parts.flat_map(Subtopology::topics)))
+    {
         return Ok(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
             status: Some(Vec::new()),
@@ -46,7 +48,8 @@ pub(crate) async fn handle(
         return Ok(response);
     }
     let mut missing: Vec<_> = missing.into_iter().map(wanted).collect();
-    let may_not = rights.take_out(&mut missing, |rights, new| rights.create_topic(&new.name));
+    let may_not =
+        authorizer.take_out(&mut missing, |authorizer, new| authorizer.create_topic(&new.name));
     let mut not_made = make_for_client(topics, &missing).await;
     let refused =
         |(new, error): (CreatableTopic, ErrorCode)| (new.name, (error, error.meaning().to_owned()));

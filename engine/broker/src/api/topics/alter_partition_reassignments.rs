@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments 0-1 (KIP-455, KIP-860): on one node every partition is where it can only be.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{

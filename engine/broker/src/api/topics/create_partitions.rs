@@ -1,11 +1,11 @@
 //! CreatePartitions 0-3 (KIP-195): v2 flexible.
 
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::named::repeated;
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
+use metadata::authorization::InParts;
 use metadata::changes::Refusal;
-use metadata::permitted::InParts;
 use model::ErrorCode;
 use model::limits::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX};
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<CreatePartitionsResponse, WireError> {
     let mut asked = read::<CreatePartitionsRequest>(request)?;
-    let refused = topics.rights(request).withhold(&topics.image(), &mut asked);
+    let refused = topics.authorizer(request).withhold(&topics.image(), &mut asked);
     let repeated = repeated(asked.topics.iter().map(|topic| topic.name.clone())).await;
     let (mut results, mut told) = (Vec::new(), BTreeSet::new());
     let mut added = 0;

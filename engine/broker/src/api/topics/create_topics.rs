@@ -1,11 +1,11 @@
 //! CreateTopics 2-7: v4 defaults by -1 (KIP-464), v5 returns settings (KIP-525), v7 topic ids.
 
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::named::repeated;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
+use metadata::authorization::InParts;
 use metadata::changes::{self, Created, NewTopic, Refusal};
-use metadata::permitted::InParts;
 use metadata::{new_topics, topic_settings};
 use model::limits::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX};
 use model::{ErrorCode, TopicName};
@@ -18,10 +18,10 @@ use wire::messages::{
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<CreateTopicsResponse, WireError> {
     let mut asked = read::<CreateTopicsRequest>(request)?;
-    let refused = topics.rights(request).withhold(&topics.image(), &mut asked);
+    let refused = topics.authorizer(request).withhold(&topics.image(), &mut asked);
     let repeated = repeated(asked.topics.iter().map(|topic| &topic.name)).await;
     let (mut told, mut partitions) = (BTreeSet::new(), 0);
     // What becomes of each topic: refused, or the place of what is to be made.

@@ -1,12 +1,12 @@
 //! DeleteTopics 1-6: v5 messages, v6 by id.
 
-use crate::api::rooms::Topics;
+use crate::api::context::Topics;
 use crate::metadata::named::repeated;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
+use metadata::authorization::InParts;
 use metadata::changes::Refusal;
 use metadata::image::{MetadataImage, TopicImage};
-use metadata::permitted::InParts;
 use model::{ErrorCode, TopicId};
 use runtime::Slice;
 use std::collections::BTreeSet;
@@ -17,10 +17,10 @@ use wire::messages::{DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResp
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DeleteTopicsResponse, WireError> {
     let mut asked = read::<DeleteTopicsRequest>(request)?;
-    let refused = topics.rights(request).withhold(&topics.image(), &mut asked);
+    let refused = topics.authorizer(request).withhold(&topics.image(), &mut asked);
     let named = asked.topic_names.into_iter().map(|name| (Some(name), TopicId::ZERO));
     let states = asked.topics.into_iter().map(|state| (state.name, state.topic_id));
     let image = topics.image();

@@ -1,10 +1,10 @@
 //! DescribeTopicPartitions 0 (KIP-966): topics by name, in pages of so many partitions.
 
-use crate::api::authorized::Rights;
-use crate::api::rooms::Topics;
-use crate::network::answer::read;
+use crate::api::authorizer::Authorizer;
+use crate::api::context::Topics;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, ids};
 use std::collections::BTreeSet;
 use wire::WireError;
@@ -18,15 +18,15 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<DescribeTopicPartitionsResponse, WireError> {
     let asked = read::<DescribeTopicPartitionsRequest>(request)?;
-    let (node, image, rights) = (topics.node(), topics.image(), topics.rights(request));
-    let sees = |name: &str| rights.topic(Operation::Describe, name);
+    let (node, image, authorizer) = (topics.node(), topics.image(), topics.authorizer(request));
+    let sees = |name: &str| authorizer.topic(Operation::Describe, name);
     let mut names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
     if names.is_empty() {
         names =
             image.by_name.keys().map(|name| &**name).filter(|name| sees(name).is_ok()).collect();
     }
     if asked.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
-        let refused = |name: &str| unknown(&rights, name, ErrorCode::InvalidRequest);
+        let refused = |name: &str| unknown(&authorizer, name, ErrorCode::InvalidRequest);
         let topics = asked.topics.iter().map(|topic| refused(&topic.name)).collect();
         let response = DescribeTopicPartitionsResponse { topics, ..Default::default() };
         return Ok(response);
@@ -51,11 +51,11 @@ pub(crate) async fn handle(
         let topic = match found {
             Ok(topic) => topic,
             Err(error) => {
-                response.topics.push(unknown(&rights, name, error));
+                response.topics.push(unknown(&authorizer, name, error));
                 continue;
             }
         };
-        let mut shown = unknown(&rights, name, ErrorCode::None);
+        let mut shown = unknown(&authorizer, name, ErrorCode::None);
         (shown.topic_id, shown.is_internal) = (topic.id, topic.is_internal());
         let first = from.filter(|(first, _)| *first == name).map_or(0, |(_, index)| index);
         let last = topic.count().min(first.saturating_add(left));
@@ -63,12 +63,12 @@ pub(crate) async fn handle(
             .filter_map(|index| Some((topic.partition(index)?, topic.placed(index)?)))
             .map(|(id, placed)| TopicPartitionsPartition {
                 partition_index: id.partition.0,
-                leader_id: node.told_id_of(id, placed.leader),
+                leader_id: node.advertised_id_of(id, placed.leader),
                 leader_epoch: Some(placed.leader_epoch),
-                replica_nodes: node.told_ids(id, &placed.replicas),
-                isr_nodes: node.told_ids(id, &placed.in_sync),
-                eligible_leader_replicas: Some(node.told_ids(id, &placed.eligible)),
-                last_known_elr: Some(node.told_ids(id, &placed.last_eligible)),
+                replica_nodes: node.advertised_ids(id, &placed.replicas),
+                isr_nodes: node.advertised_ids(id, &placed.in_sync),
+                eligible_leader_replicas: Some(node.advertised_ids(id, &placed.eligible)),
+                last_known_elr: Some(node.advertised_ids(id, &placed.last_eligible)),
                 offline_replicas: image.offline(placed),
                 ..Default::default()
             })
@@ -84,14 +84,14 @@ pub(crate) async fn handle(
 }
 
 /// A topic of which nothing is told but its name, why, and what one may do to it.
-fn unknown(rights: &Rights, name: &str, error: ErrorCode) -> TopicPartitionsTopicResponse {
+fn unknown(authorizer: &Authorizer, name: &str, error: ErrorCode) -> TopicPartitionsTopicResponse {
     let mut unknown = TopicPartitionsTopicResponse {
         error_code: error.code(),
         name: Some(name.to_owned()),
         ..Default::default()
     };
-    if rights.topic(Operation::Describe, name).is_ok() && error != ErrorCode::InvalidRequest {
-        unknown.topic_authorized_operations = rights.to_topic(name);
+    if authorizer.topic(Operation::Describe, name).is_ok() && error != ErrorCode::InvalidRequest {
+        unknown.topic_authorized_operations = authorizer.to_topic(name);
     }
     unknown
 }

@@ -1,8 +1,8 @@
 //! ElectLeaders 0-2 (KIP-183, KIP-460): v2 flexible. With one replica its leader is the wanted one.
 
-use crate::api::rooms::Topics;
-use crate::network::answer::{AnswerSize, read};
+use crate::api::context::Topics;
 use crate::network::request::Request;
+use crate::shard::response::{ResponseSize, read};
 use model::ErrorCode;
 use runtime::Slice;
 use wire::WireError;
@@ -17,7 +17,7 @@ const ELECTIONS: [i8; 2] = [0, 1];
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<ElectLeadersResponse, WireError> {
     let asked = read::<ElectLeadersRequest>(request)?;
     let image = topics.image();

@@ -1,7 +1,7 @@
 //! ListPartitionReassignments 0 (KIP-455): on one node nothing is ever being moved.
 
-use crate::network::answer::read;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use wire::WireError;
 use wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 

@@ -1,17 +1,17 @@
 //! Metadata 0-13: v1 controller and null for all, v4 auto-create flag, v7 leader epochs, v10 topic
 //! ids, v12 lookup by id, v13 top-level error.
 
-use crate::api::authorized::{Rights, if_asked};
-use crate::api::rooms::Topics;
+use crate::api::authorizer::{Authorizer, if_asked};
+use crate::api::context::Topics;
 use crate::metadata::named::each_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
+use crate::shard::advertised_brokers::AdvertisedBroker;
 use crate::shard::node::Node;
-use crate::shard::told_brokers::ToldBroker;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use metadata::changes::NewTopic;
+use metadata::effective_config::SettingValues;
 use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
-use metadata::in_force::SettingValues;
 use metadata::topic_settings::is_internal;
 use model::limits::PARTITIONS_PER_REQUEST_MAX;
 use model::{ErrorCode, PartitionIndex, TopicId, TopicName, TopicPartition, ids};
@@ -28,15 +28,15 @@ const BY_ID_SINCE: i16 = 12;
 pub(crate) async fn handle(
     topics: Topics<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<MetadataResponse, WireError> {
     let asked = read::<MetadataRequest>(request)?;
-    let (node, rights) = (topics.node(), topics.rights(request));
-    let may_see = |name: &str| rights.topic(Operation::Describe, name);
+    let (node, authorizer) = (topics.node(), topics.authorizer(request));
+    let may_see = |name: &str| authorizer.topic(Operation::Describe, name);
     // Version 0 has no null: an empty list asks for all.
     let named = asked.topics.filter(|topics| request.version > 0 || !topics.is_empty());
     let mut found = match named {
-        None => all(node, &topics.image(), &rights, size).await?,
+        None => all(node, &topics.image(), &authorizer, size).await?,
         Some(named) if request.version < BY_ID_SINCE && named.iter().any(names_by_id) => {
             named.into_iter().map(refused).collect()
         }
@@ -53,7 +53,7 @@ pub(crate) async fn handle(
         Some(named) => {
             let names = each_once(named.into_iter().map(|topic| topic.name)).await;
             let creates = asked.allow_auto_topic_creation && node.config.auto_create_topics;
-            by_name_or_made(topics, &rights, names, creates, size).await?
+            by_name_or_made(topics, &authorizer, names, creates, size).await?
         }
     };
     for topic in &mut found {
@@ -62,21 +62,21 @@ pub(crate) async fn handle(
         let name = topic.name.as_deref().filter(|name| is_named && may_see(name).is_ok());
         if let Some(name) = name {
             topic.topic_authorized_operations =
-                if_asked(asked.include_topic_authorized_operations, || rights.to_topic(name));
+                if_asked(asked.include_topic_authorized_operations, || authorizer.to_topic(name));
         }
         if request.version < BY_ID_SINCE {
             // Only from there on may a topic be without name.
             topic.name.get_or_insert_default();
         }
     }
-    let broker = |told: ToldBroker<'_>| MetadataBroker {
+    let broker = |told: AdvertisedBroker<'_>| MetadataBroker {
         node_id: told.id,
         host: told.host.to_owned(),
         port: i32::from(told.port),
         rack: told.rack.map(str::to_owned),
     };
     let image = topics.image();
-    let there = node.told_brokers(request, &image).filter(|told| !told.is_fenced);
+    let there = node.advertised_brokers(request, &image).filter(|told| !told.is_fenced);
     let mut brokers: Vec<MetadataBroker> = there.map(broker).collect();
     // Never none, as when all have just started: librdkafka would drop all brokers that it knows, for good (its issue 5301).
     if brokers.is_empty() {
@@ -89,7 +89,7 @@ pub(crate) async fn handle(
         topics: found,
         cluster_authorized_operations: if_asked(
             asked.include_cluster_authorized_operations,
-            || rights.to_cluster(),
+            || authorizer.to_cluster(),
         ),
         ..Default::default()
     })
@@ -98,12 +98,13 @@ pub(crate) async fn handle(
 async fn all(
     node: &Node,
     image: &MetadataImage,
-    rights: &Rights,
-    size: &mut AnswerSize,
+    authorizer: &Authorizer,
+    size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let mut found = Vec::new();
     // Who may not see one is not told of it.
-    let seen = |topic: &&Arc<TopicImage>| rights.topic(Operation::Describe, &topic.name).is_ok();
+    let seen =
+        |topic: &&Arc<TopicImage>| authorizer.topic(Operation::Describe, &topic.name).is_ok();
     for topic in image.by_name.values().filter(seen) {
         found.push(describe(node, image, topic, size).await?);
     }
@@ -113,17 +114,17 @@ async fn all(
 /// Those of these names; what is not there is made first, if that is wanted.
 async fn by_name_or_made(
     topics: Topics<'_>,
-    rights: &Rights,
+    authorizer: &Authorizer,
     mut names: Vec<Option<String>>,
     creates: bool,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let image = topics.image();
-    let refused = rights.take_out(&mut names, |rights, name| {
+    let refused = authorizer.take_out(&mut names, |authorizer, name| {
         let Some(name) = name else { return Ok(()) };
-        rights.topic(Operation::Describe, name)?;
+        authorizer.topic(Operation::Describe, name)?;
         let is_new = creates && image.topic(name).is_none();
-        if is_new { rights.create_topic(name) } else { Ok(()) }
+        if is_new { authorizer.create_topic(name) } else { Ok(()) }
     });
     if creates {
         create_missing(topics, &names).await;
@@ -138,7 +139,7 @@ async fn by_id(
     node: &Node,
     image: &MetadataImage,
     named: Vec<MetadataRequestTopic>,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let ids = named.iter().map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO);
     let mut found = Vec::new();
@@ -155,7 +156,7 @@ async fn by_name(
     node: &Node,
     image: &MetadataImage,
     names: Vec<Option<String>>,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let mut found = Vec::new();
     for name in names {
@@ -210,7 +211,7 @@ async fn describe(
     node: &Node,
     image: &MetadataImage,
     topic: &TopicImage,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<MetadataTopic, WireError> {
     size.add(topic.partitions.len() * PARTITION_BYTES + topic.name.len() + 40).await?;
     let partition = |(index, placed): (usize, &PartitionImage)| {
@@ -220,10 +221,10 @@ async fn describe(
         MetadataPartition {
             error_code: error.code(),
             partition_index: index as i32,
-            leader_id: node.told_id_of(id, placed.leader),
+            leader_id: node.advertised_id_of(id, placed.leader),
             leader_epoch: Some(placed.leader_epoch),
-            replica_nodes: node.told_ids(id, &placed.replicas),
-            isr_nodes: node.told_ids(id, &placed.in_sync),
+            replica_nodes: node.advertised_ids(id, &placed.replicas),
+            isr_nodes: node.advertised_ids(id, &placed.in_sync),
             offline_replicas: image.offline(placed),
         }
     };

@@ -1,11 +1,11 @@
 //! AddOffsetsToTxn 0-4: v2 PRODUCER_FENCED, v3 flexible, v4 KIP-890. A group's offsets are records
 //! of its partition of `__consumer_offsets`, which joins the transaction like any other.
 
-use crate::api::rooms::{Groups, Transactions};
+use crate::api::context::{Groups, Transactions};
 use crate::coordinators::transactions::fenced_since;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::ClientVersion;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{ErrorCode, Producer, ProducerId};
@@ -20,10 +20,10 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<AddOffsetsToTxnResponse, WireError> {
     let asked = read::<AddOffsetsToTxnRequest>(request)?;
-    let rights = groups.rights(request);
-    let may = rights
+    let authorizer = groups.authorizer(request);
+    let may = authorizer
         .transactional_id(Operation::Write, &asked.transactional_id)
-        .and_then(|()| rights.group(Operation::Read, &asked.group_id));
+        .and_then(|()| authorizer.group(Operation::Read, &asked.group_id));
     let added = match may {
         Ok(()) => add(groups, transactions, asked).await,
         Err(error) => Err(error),

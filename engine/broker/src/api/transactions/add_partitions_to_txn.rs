@@ -1,11 +1,11 @@
 //! AddPartitionsToTxn 0-5: v2 PRODUCER_FENCED, v3 flexible. v4 on is between brokers (KIP-890).
 
-use crate::api::rooms::Transactions;
+use crate::api::context::Transactions;
 use crate::coordinators::transactions::fenced_since;
 use crate::metadata::named::partitions_once;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::ClientVersion;
 use model::{ErrorCode, Producer, ProducerId};
 use runtime::Slice;
@@ -81,9 +81,9 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<AddPartitionsToTxnResponse, WireError> {
     let asked = read::<AddPartitionsToTxnRequest>(request)?;
-    let rights = transactions.rights(request);
+    let authorizer = transactions.authorizer(request);
     if request.version >= BETWEEN_BROKERS_SINCE {
-        if let Err(error) = rights.cluster(Operation::ClusterAction) {
+        if let Err(error) = authorizer.cluster(Operation::ClusterAction) {
             let error_code = error.code();
             return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
         }
@@ -93,8 +93,8 @@ pub(crate) async fn handle(
     let is_there = |topic: &str, index: i32| {
         image.has(topic, index) && !metadata::topic_settings::is_internal(topic)
     };
-    let may = rights.transactional_id(Operation::Write, &asked.transactional_id);
-    let writes = |topic: &str| may.and_then(|()| rights.topic(Operation::Write, topic));
+    let may = authorizer.transactional_id(Operation::Write, &asked.transactional_id);
+    let writes = |topic: &str| may.and_then(|()| authorizer.topic(Operation::Write, topic));
     // Of topics that there are not a request may name very many.
     let (mut slice, mut all_there) = (Slice::begin(), may.is_ok());
     for topic in &asked.topics {

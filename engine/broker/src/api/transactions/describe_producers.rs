@@ -1,11 +1,11 @@
 //! DescribeProducers 0 (KIP-664).
 
-use crate::api::rooms::Partitions;
+use crate::api::context::Partitions;
 use crate::metadata::named::partitions_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use model::{ErrorCode, ids};
 use partition::ShownProducer;
 use wire::WireError;
@@ -17,15 +17,15 @@ use wire::messages::{
 pub(crate) async fn handle(
     partitions_of: Partitions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeProducersResponse, WireError> {
     let asked = read::<DescribeProducersRequest>(request)?;
     let image = partitions_of.image();
     let mut topics = Vec::new();
     let topics_asked = asked.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
-    let rights = partitions_of.rights(request);
+    let authorizer = partitions_of.authorizer(request);
     for (name, indexes) in partitions_once(topics_asked.collect()).await {
-        let may = rights.topic(Operation::Read, &name);
+        let may = authorizer.topic(Operation::Read, &name);
         let mut partitions = Vec::new();
         for index in indexes {
             let known = image.topic(&name).and_then(|topic| topic.partition(index));

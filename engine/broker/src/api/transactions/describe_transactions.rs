@@ -1,10 +1,10 @@
 //! DescribeTransactions 0 (KIP-664).
 
-use crate::api::rooms::Transactions;
+use crate::api::context::Transactions;
 use crate::metadata::named::each_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use wire::WireError;
 use wire::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, DescribedTransaction,
@@ -13,13 +13,13 @@ use wire::messages::{
 pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<DescribeTransactionsResponse, WireError> {
     let asked = read::<DescribeTransactionsRequest>(request)?;
     let mut transaction_states = Vec::new();
-    let rights = transactions.rights(request);
+    let authorizer = transactions.authorizer(request);
     for id in each_once(asked.transactional_ids).await {
-        if let Err(error) = rights.transactional_id(Operation::Describe, &id) {
+        if let Err(error) = authorizer.transactional_id(Operation::Describe, &id) {
             let (error_code, transactional_id) = (error.code(), id);
             transaction_states.push(DescribedTransaction {
                 error_code,
@@ -36,7 +36,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
         // Who may not see a topic is not told of it.
-        described.topics.retain(|one| rights.topic(Operation::Describe, &one.topic).is_ok());
+        described.topics.retain(|one| authorizer.topic(Operation::Describe, &one.topic).is_ok());
         let topics = described
             .topics
             .iter()

@@ -3,11 +3,11 @@
 //! The outcome is durable when this is answered; usually the markers are too, so that what the
 //! client does next finds them.
 
-use crate::api::rooms::Transactions;
+use crate::api::context::Transactions;
 use crate::coordinators::transactions::fenced_since;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::ClientVersion;
 use model::{ErrorCode, Producer, ProducerId};
 use wire::WireError;
@@ -23,8 +23,8 @@ pub(crate) async fn handle(
     let asked = read::<EndTxnRequest>(request)?;
     let bumps = request.version >= EPOCH_BUMPED_SINCE;
     let version = if bumps { ClientVersion::V2 } else { ClientVersion::V1 };
-    let rights = transactions.rights(request);
-    let ended = match rights.transactional_id(Operation::Write, &asked.transactional_id) {
+    let authorizer = transactions.authorizer(request);
+    let ended = match authorizer.transactional_id(Operation::Write, &asked.transactional_id) {
         Ok(()) => end(transactions, asked, version).await,
         Err(error) => Err(error),
     };

@@ -1,11 +1,11 @@
 //! InitProducerId 0-5: v2 flexible, v3 another epoch of an id that one has (KIP-360), v4
 //! PRODUCER_FENCED, v5 KIP-890.
 
-use crate::api::rooms::Transactions;
+use crate::api::context::Transactions;
 use crate::coordinators::transactions::fenced_since;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use model::{ErrorCode, Producer, ProducerId};
 use wire::WireError;
 use wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
@@ -17,10 +17,10 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<InitProducerIdResponse, WireError> {
     let asked = read::<InitProducerIdRequest>(request)?;
-    let rights = transactions.rights(request);
+    let authorizer = transactions.authorizer(request);
     let may = match &asked.transactional_id {
-        Some(id) => rights.transactional_id(Operation::Write, id),
-        None => rights.write_anywhere(),
+        Some(id) => authorizer.transactional_id(Operation::Write, id),
+        None => authorizer.write_anywhere(),
     };
     let begun = match may {
         Ok(()) => init(transactions, asked).await,

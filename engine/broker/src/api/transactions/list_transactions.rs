@@ -1,10 +1,10 @@
 //! ListTransactions 0-2 (KIP-664): v1 by duration (KIP-994), v2 by pattern (KIP-1152).
 
-use crate::api::rooms::Transactions;
+use crate::api::context::Transactions;
 use crate::metadata::named::each_once;
-use crate::network::answer::{AnswerSize, read};
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::{ResponseSize, read};
+use auth::acl::Operation;
 use coordinator::TransactionState;
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 pub(crate) async fn handle(
     transactions: Transactions<'_>,
     request: &Request,
-    size: &mut AnswerSize,
+    size: &mut ResponseSize,
 ) -> Result<ListTransactionsResponse, WireError> {
     let asked = read::<ListTransactionsRequest>(request)?;
     let mut response = ListTransactionsResponse::default();
@@ -50,8 +50,8 @@ pub(crate) async fn handle(
             }
         }
     }
-    let rights = transactions.rights(request);
-    let sees = |id: &str| rights.transactional_id(Operation::Describe, id).is_ok();
+    let authorizer = transactions.authorizer(request);
+    let sees = |id: &str| authorizer.transactional_id(Operation::Describe, id).is_ok();
     response.transaction_states.retain(|found| sees(&found.transactional_id));
     if let Some(pattern) = pattern {
         response.transaction_states.retain(|found| pattern.is_match(&found.transactional_id));

@@ -1,13 +1,13 @@
 //! TxnOffsetCommit 0-5: v2 leader epochs, v3 flexible and who in the group commits (KIP-447), v5 the
 //! offsets join the transaction by this (KIP-890).
 
+use crate::api::context::{Groups, Transactions};
 use crate::api::groups::offset_commit::{COMMIT_BYTES_MAX, RECORD_BYTES};
-use crate::api::rooms::{Groups, Transactions};
 use crate::coordinators::state_log::Here;
 use crate::coordinators::transactions::Target;
-use crate::network::answer::read;
 use crate::network::request::Request;
-use access::acl::Operation;
+use crate::shard::response::read;
+use auth::acl::Operation;
 use coordinator::{ClientVersion, GroupCoordinator};
 use model::{ErrorCode, Producer, ProducerId};
 use runtime::Slice;
@@ -28,15 +28,16 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<TxnOffsetCommitResponse, WireError> {
     let mut asked = read::<TxnOffsetCommitRequest>(request)?;
-    let rights = transactions.rights(request);
-    let may = rights
+    let authorizer = transactions.authorizer(request);
+    let may = authorizer
         .transactional_id(Operation::Write, &asked.transactional_id)
-        .and_then(|()| rights.group(Operation::Read, &asked.group_id));
+        .and_then(|()| authorizer.group(Operation::Read, &asked.group_id));
     if let Err(error) = may {
         return Ok(refused(&asked, error));
     }
-    let not_read = rights
-        .take_out(&mut asked.topics, |rights, topic| rights.topic(Operation::Read, &topic.name));
+    let not_read = authorizer.take_out(&mut asked.topics, |authorizer, topic| {
+        authorizer.topic(Operation::Read, &topic.name)
+    });
     let not_read: Vec<_> = not_read.iter().map(|(topic, error)| errors_of(topic, *error)).collect();
     let (asked, image) = (Rc::new(asked), transactions.image());
     let is_there = |topic: &TxnOffsetCommitTopic| {

@@ -1,8 +1,8 @@
 //! WriteTxnMarkers 1-2: how a coordinator elsewhere ends a transaction here, and an operator one that hangs (KIP-664).
 
-use crate::api::rooms::Partitions;
-use crate::network::answer::read;
+use crate::api::context::Partitions;
 use crate::network::request::Request;
+use crate::shard::response::read;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Marker, Producer, ProducerId};
 use runtime::Slice;

@@ -1,0 +1,285 @@
+//! All rules of a cluster, and what they say together: who is forbidden something may not, who is allowed it may, else
+//! nobody may but where no rule speaks of it.
+
+use crate::Identity;
+use crate::acl::{ANY, Acl, Filter, Kind, Operation};
+use crate::host::HostRange;
+use std::collections::BTreeMap;
+
+/// The principal of rules for all.
+const EVERYBODY: &str = "User:*";
+
+/// What a rule is known by.
+pub type AclId = [u8; 16];
+
+/// Rules that speak of the same, each with how many there are of it: two may say the same.
+type Same = BTreeMap<Acl, usize>;
+
+/// The rules that speak of a kind of things.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OfKind {
+    literal: BTreeMap<String, Same>,
+    prefixed: BTreeMap<String, Same>,
+    /// The lengths that prefixes have, and how many have them: only those parts of a name are looked for.
+    lengths: BTreeMap<usize, usize>,
+}
+
+impl OfKind {
+    fn named(&mut self, is_prefix: bool) -> &mut BTreeMap<String, Same> {
+        if is_prefix { &mut self.prefixed } else { &mut self.literal }
+    }
+}
+
+/// See the file's first line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acls {
+    all: BTreeMap<AclId, Acl>,
+    kinds: BTreeMap<Kind, OfKind>,
+}
+
+impl Acls {
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// How many there are.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    /// All, by their ids.
+    pub fn iter(&self) -> impl Iterator<Item = (&AclId, &Acl)> {
+        self.all.iter()
+    }
+
+    /// Whether there is such a rule.
+    #[must_use]
+    pub fn has(&self, acl: &Acl) -> bool {
+        let Some(of) = self.kinds.get(&acl.kind) else { return false };
+        let named = if acl.is_prefix { &of.prefixed } else { &of.literal };
+        named.get(&acl.name).is_some_and(|known| known.contains_key(acl))
+    }
+
+    /// Adds one.
+    pub fn insert(&mut self, id: AclId, acl: Acl) {
+        self.remove(&id);
+        let of = self.kinds.entry(acl.kind).or_default();
+        if acl.is_prefix {
+            *of.lengths.entry(acl.name.len()).or_default() += 1;
+        }
+        let same = of.named(acl.is_prefix).entry(acl.name.clone()).or_default();
+        *same.entry(acl.clone()).or_default() += 1;
+        self.all.insert(id, acl);
+    }
+
+    /// Takes one away. Whether it was there.
+    pub fn remove(&mut self, id: &AclId) -> bool {
+        let Some(acl) = self.all.remove(id) else { return false };
+        let of = self.kinds.get_mut(&acl.kind).expect("there since it was added");
+        if acl.is_prefix {
+            take_one(&mut of.lengths, &acl.name.len());
+        }
+        let named = of.named(acl.is_prefix);
+        let same = named.get_mut(&acl.name).expect("there since it was added");
+        take_one(same, &acl);
+        if same.is_empty() {
+            named.remove(&acl.name);
+        }
+        if of.literal.is_empty() && of.prefixed.is_empty() {
+            self.kinds.remove(&acl.kind);
+        }
+        true
+    }
+
+    /// Those that a filter means.
+    #[must_use]
+    pub fn find(&self, filter: &Filter<'_>) -> Vec<(AclId, Acl)> {
+        let found = self.all.iter().filter(|(_, acl)| filter.matches(acl));
+        found.map(|(id, acl)| (*id, acl.clone())).collect()
+    }
+
+    /// Whether somebody may do something; `None`: no rule speaks of it.
+    #[must_use]
+    pub fn decide(
+        &self,
+        who: &Identity,
+        operation: Operation,
+        kind: Kind,
+        name: &str,
+    ) -> Option<bool> {
+        let of = self.kinds.get(&kind)?;
+        let (mut speaks, mut allowed) = (false, false);
+        let literal = [name, ANY].into_iter().filter_map(|name| of.literal.get(name));
+        let begins = of.lengths.keys().filter_map(|length| name.get(..*length));
+        let prefixed = begins.filter_map(|begin| of.prefixed.get(begin));
+        for acl in literal.chain(prefixed).flat_map(BTreeMap::keys) {
+            speaks = true;
+            if is_of(acl, who) && covers(acl, operation) {
+                if !acl.allows {
+                    return Some(false);
+                }
+                allowed = true;
+            }
+        }
+        speaks.then_some(allowed)
+    }
+
+    /// Whether there is any name of which somebody may do something.
+    #[must_use]
+    pub fn allow_any(&self, who: &Identity, operation: Operation, kind: Kind) -> bool {
+        let of_kind = |acl: &&Acl| {
+            let is_meant = acl.operation == operation || acl.operation == Operation::All;
+            acl.kind == kind && is_of(acl, who) && is_meant
+        };
+        let (allowing, denying): (Vec<&Acl>, Vec<&Acl>) =
+            self.all.values().filter(of_kind).partition(|acl| acl.allows);
+        let is_all = |acl: &Acl| !acl.is_prefix && acl.name == ANY;
+        if denying.iter().any(|acl| is_all(acl)) {
+            return false;
+        }
+        let is_denied = |acl: &&Acl| {
+            let denies = |other: &&Acl| match other.is_prefix {
+                true => acl.name.starts_with(&other.name),
+                false => !acl.is_prefix && acl.name == other.name,
+            };
+            !is_all(acl) && denying.iter().any(denies)
+        };
+        allowing.iter().any(|acl| !is_denied(acl))
+    }
+}
+
+/// Counts one less; what is left of nothing goes.
+fn take_one<K: Ord>(counted: &mut BTreeMap<K, usize>, key: &K) {
+    let left = counted.get_mut(key).expect("counted when it was added");
+    *left -= 1;
+    if *left == 0 {
+        counted.remove(key);
+    }
+}
+
+/// Whether a rule is about somebody.
+fn is_of(acl: &Acl, who: &Identity) -> bool {
+    let is_named = acl.principal == EVERYBODY || acl.principal == who.principal;
+    let is_in_range = || HostRange::parse(&acl.host).is_some_and(|range| range.contains(&who.host));
+    is_named && (acl.host == ANY || acl.host == who.host || is_in_range())
+}
+
+/// Whether a rule is about an operation. Who may do something with a thing may also see it; who may not, may perhaps.
+fn covers(acl: &Acl, operation: Operation) -> bool {
+    use Operation as O;
+    let implies = match operation {
+        O::Describe => matches!(acl.operation, O::Read | O::Write | O::Delete | O::Alter),
+        O::DescribeConfigs => acl.operation == O::AlterConfigs,
+        _ => false,
+    };
+    acl.operation == O::All || acl.operation == operation || (acl.allows && implies)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::acl::CLUSTER;
+
+    const ALLOW: bool = true;
+    const DENY: bool = false;
+
+    fn who(principal: &str, host: &str) -> Identity {
+        Identity { principal: principal.to_owned(), host: host.to_owned() }
+    }
+
+    fn of(rules: &[(&str, &str, &str, Operation, bool)]) -> Acls {
+        let mut acls = Acls::default();
+        for (number, (name, principal, host, operation, allows)) in rules.iter().enumerate() {
+            let (is_prefix, name) = match name.strip_suffix("..") {
+                Some(begin) => (true, begin),
+                None => (false, *name),
+            };
+            let (principal, host) = ((*principal).to_owned(), (*host).to_owned());
+            let (operation, allows, name) = (*operation, *allows, name.to_owned());
+            let kind = Kind::Topic;
+            let acl = Acl { kind, is_prefix, name, principal, host, operation, allows };
+            acls.insert([number as u8; 16], acl);
+        }
+        acls
+    }
+
+    #[test]
+    fn what_is_forbidden_counts_more_than_what_is_allowed() {
+        use Operation::{All, Alter, AlterConfigs, Describe, DescribeConfigs, Read, Write};
+        let acls = of(&[
+            ("orders", "User:a", "*", Read, ALLOW),
+            ("ord..", "User:a", "*", Write, ALLOW),
+            ("orders-secret", "User:a", "*", All, DENY),
+            ("*", "User:b", "10.0.0.1", All, ALLOW),
+            ("orders", "User:b", "*", Write, DENY),
+            ("open", "User:*", "*", AlterConfigs, ALLOW),
+            ("six", "User:a", "0:0:0:0:0:0:0:1", Read, ALLOW),
+        ]);
+        let (a, b, far) =
+            (who("User:a", "10.0.0.9"), who("User:b", "10.0.0.1"), who("User:b", "10.0.0.2"));
+        let is = |who: &Identity, operation, name| acls.decide(who, operation, Kind::Topic, name);
+        assert_eq!(is(&a, Read, "orders"), Some(true));
+        assert_eq!(is(&a, Write, "orders"), Some(true));
+        assert_eq!(is(&a, Alter, "orders"), Some(false));
+        assert_eq!(is(&a, Describe, "orders-2"), Some(true), "who may write may see");
+        assert_eq!(is(&a, Read, "orders-2"), Some(false));
+        assert_eq!(is(&a, Describe, "orders-secret"), Some(false));
+        assert_eq!(is(&b, Read, "orders"), Some(true));
+        assert_eq!(is(&b, Write, "orders"), Some(false));
+        assert_eq!(is(&b, Describe, "orders"), Some(true), "who may not write may see");
+        assert_eq!(is(&far, Read, "orders"), Some(false));
+        assert_eq!(is(&a, DescribeConfigs, "open"), Some(true));
+        assert_eq!(is(&who("User:a", "::1"), Read, "six"), Some(true));
+        assert_eq!(is(&a, Read, "ör"), Some(false), "no part of a letter is looked for");
+        assert_eq!(acls.decide(&a, Alter, Kind::Cluster, CLUSTER), None);
+    }
+
+    #[test]
+    fn a_deny_for_a_range_holds_within_that_range() {
+        let acls = of(&[
+            ("t", "User:a", "10.0.0.0/8", Operation::Read, ALLOW),
+            ("t", "User:a", "10.1.0.0/16", Operation::All, DENY),
+        ]);
+        let may = |host| acls.decide(&who("User:a", host), Operation::Read, Kind::Topic, "t");
+        assert_eq!(["10.2.0.1", "10.1.0.1", "11.0.0.1"].map(may), [true, false, false].map(Some));
+    }
+
+    #[test]
+    fn rules_go_with_their_ids() {
+        let mut acls = of(&[
+            ("t..", "User:a", "*", Operation::Read, ALLOW),
+            ("t..", "User:a", "*", Operation::Read, ALLOW),
+        ]);
+        let a = who("User:a", "x");
+        let may = |acls: &Acls| acls.decide(&a, Operation::Read, Kind::Topic, "t1");
+        assert!(acls.remove(&[0; 16]) && !acls.remove(&[0; 16]));
+        assert_eq!(may(&acls), Some(true), "the other one says the same");
+        assert!(acls.remove(&[1; 16]));
+        assert_eq!((may(&acls), acls), (None, Acls::default()));
+    }
+
+    #[test]
+    fn somebody_may_write_somewhere_or_nowhere() {
+        use Operation::{All, Describe, Read, Write};
+        let may = |rules: &[_]| {
+            let acls = of(rules);
+            acls.allow_any(&who("User:a", "x"), Write, Kind::Topic)
+        };
+        assert!(!may(&[]));
+        assert!(may(&[("t", "User:a", "*", Write, ALLOW)]));
+        assert!(may(&[("t", "User:*", "x", All, ALLOW)]));
+        assert!(!may(&[("t", "User:a", "y", Write, ALLOW), ("t", "User:a", "*", Read, ALLOW)]));
+        assert!(!may(&[("t", "User:a", "*", Write, ALLOW), ("t", "User:a", "*", All, DENY)]));
+        assert!(!may(&[
+            ("tt..", "User:a", "*", Write, ALLOW),
+            ("t..", "User:a", "*", Write, DENY)
+        ]));
+        assert!(may(&[("t..", "User:a", "*", Write, ALLOW), ("t", "User:a", "*", Write, DENY)]));
+        assert!(may(&[("*", "User:a", "*", Write, ALLOW), ("t..", "User:a", "*", Write, DENY)]));
+        assert!(!may(&[("*", "User:a", "*", Write, ALLOW), ("*", "User:*", "*", Write, DENY)]));
+        assert!(may(&[("t", "User:a", "*", Write, ALLOW), ("t", "User:a", "*", Describe, DENY)]));
+    }
+}

@@ -1,0 +1,169 @@
+//! The server's side of SASL: who proves to be whom, by which mechanism. Messages only, nothing is sent.
+
+use crate::scram::{Challenge, Credential, Hash};
+use aws_lc_rs::constant_time;
+use std::collections::BTreeMap;
+
+/// How a client may say who it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mechanism {
+    /// Name and password (RFC 4616).
+    Plain,
+    /// A proof that the password is known.
+    Scram(Hash),
+}
+
+impl Mechanism {
+    /// All that are served.
+    pub const ALL: [Self; 3] = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512)];
+
+    /// Its name.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(hash) => hash.mechanism(),
+        }
+    }
+
+    /// The one of this name.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+}
+
+/// What a listener knows of those who come.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Mechanisms {
+    /// Those that it takes.
+    pub served: Vec<Mechanism>,
+    /// Passwords by user, for PLAIN.
+    pub passwords: BTreeMap<String, String>,
+    /// By which strangers are asked for a proof as others are.
+    pub secret: Vec<u8>,
+}
+
+impl std::fmt::Debug for Mechanisms {
+    /// Without what is secret.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.served.fmt(f)
+    }
+}
+
+/// A login under way.
+pub struct SaslServer {
+    mechanism: Mechanism,
+    challenge: Option<Challenge>,
+}
+
+/// What becomes of a client's message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// To be answered with this; another message follows.
+    Answer(Vec<u8>),
+    /// The same, and it is this user.
+    Proved(Vec<u8>, String),
+}
+
+impl SaslServer {
+    /// Begins one.
+    #[must_use]
+    pub fn new(mechanism: Mechanism) -> Self {
+        Self { mechanism, challenge: None }
+    }
+
+    /// Its mechanism.
+    #[must_use]
+    pub fn mechanism(&self) -> Mechanism {
+        self.mechanism
+    }
+
+    /// Reads the client's next message. `credential` finds what is known of a user, `nonce` is random text without a comma.
+    ///
+    /// # Errors
+    /// It is not whom it says to be.
+    pub fn step(
+        &mut self,
+        message: &[u8],
+        known: &Mechanisms,
+        credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+        nonce: &str,
+    ) -> Result<Step, String> {
+        match (self.mechanism, self.challenge.take()) {
+            (Mechanism::Plain, _) => {
+                plain(message, &known.passwords).map(|user| Step::Proved(Vec::new(), user))
+            }
+            (Mechanism::Scram(hash), None) => {
+                let find = |user: &str| credential(hash, user);
+                let (challenge, answer) =
+                    Challenge::new(hash, message, find, nonce, &known.secret)?;
+                self.challenge = Some(challenge);
+                Ok(Step::Answer(answer))
+            }
+            (Mechanism::Scram(_), Some(challenge)) => {
+                let user = challenge.user.clone();
+                challenge.prove(message).map(|answer| Step::Proved(answer, user))
+            }
+        }
+    }
+}
+
+/// The user of a message of PLAIN.
+fn plain(message: &[u8], passwords: &BTreeMap<String, String>) -> Result<String, String> {
+    let text = std::str::from_utf8(message).map_err(|_| "no message of PLAIN")?;
+    let parts: Vec<&str> = text.split('\0').collect();
+    let [acts_for, user, password] = parts[..] else {
+        return Err("no message of PLAIN".to_owned());
+    };
+    if !acts_for.is_empty() && acts_for != user {
+        return Err("nobody logs in for somebody else".to_owned());
+    }
+    // Compared by their hashes, which takes as long whatever is right of it, also where there is no such user.
+    let mac = |text: &str| Hash::Sha256.mac(b"compared", text.as_bytes());
+    let known = passwords.get(user);
+    let expected = mac(known.map_or("", String::as_str));
+    let is_right = constant_time::verify_slices_are_equal(&expected, &mac(password)).is_ok();
+    match is_right && known.is_some() && !password.is_empty() {
+        true => Ok(user.to_owned()),
+        false => Err("wrong user or password".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_and_a_password_must_be_right() {
+        let passwords =
+            [("alice", "a-secret"), ("empty", "")].map(|(user, word)| (user.into(), word.into()));
+        let known = Mechanisms { passwords: passwords.into(), ..Mechanisms::default() };
+        let ask = |message: &[u8]| {
+            SaslServer::new(Mechanism::Plain).step(message, &known, |_, _| None, "nonce")
+        };
+        let proved = Ok(Step::Proved(Vec::new(), "alice".to_owned()));
+        assert_eq!(ask(b"\0alice\0a-secret"), proved);
+        assert_eq!(ask(b"alice\0alice\0a-secret"), proved);
+        for wrong in [
+            &b"\0alice\0a-secre"[..],
+            b"\0alice\0",
+            b"\0empty\0",
+            b"\0nobody\0",
+            b"bob\0alice\0a-secret",
+            b"\0alice",
+            b"\0alice\0a-secret\0",
+            b"\xff\0alice\0a-secret",
+        ] {
+            assert!(ask(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn mechanisms_have_their_names() {
+        for mechanism in Mechanism::ALL {
+            assert_eq!(Mechanism::named(mechanism.name()), Some(mechanism));
+        }
+        assert_eq!(Mechanism::named("GSSAPI"), None);
+    }
+}

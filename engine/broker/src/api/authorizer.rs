@@ -1,0 +1,210 @@
+//! What a caller may do: Kafka's operations on its kinds of resources, asked of the rules of the cluster. Where no authorizer is
+//! configured everybody may do everything.
+
+use crate::network::request::{Request, RequestPrincipal};
+use auth::acl::{CLUSTER, Kind, Operation};
+use metadata::authorization::{InParts, Permits, Withheld};
+use metadata::image::MetadataImage;
+use metadata::security::SecurityMetadata;
+use model::{ErrorCode, TopicRef};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What can be done to a topic, a group and the cluster (KIP-430).
+const TO_TOPICS: [Operation; 8] = [
+    Operation::Read,
+    Operation::Write,
+    Operation::Create,
+    Operation::Delete,
+    Operation::Alter,
+    Operation::Describe,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
+const TO_GROUPS: [Operation; 5] = [
+    Operation::Read,
+    Operation::Delete,
+    Operation::Describe,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
+const TO_CLUSTER: [Operation; 7] = [
+    Operation::IdempotentWrite,
+    Operation::Create,
+    Operation::Alter,
+    Operation::Describe,
+    Operation::ClusterAction,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
+/// Nobody asked.
+const NOT_ASKED: i32 = i32::MIN;
+
+/// The bits, if they were asked for.
+pub(crate) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
+    if asked { operations() } else { NOT_ASKED }
+}
+
+/// What whoever sent a request may do, by the rules of one moment.
+#[derive(Clone)]
+pub(crate) struct Authorizer {
+    /// `None`: everything.
+    looked_up: Option<(Arc<RequestPrincipal>, Arc<SecurityMetadata>)>,
+}
+
+impl Authorizer {
+    pub(crate) fn of(request: &Request, image: impl FnOnce() -> Arc<MetadataImage>) -> Self {
+        let asker = request.asker.as_ref().filter(|asker| asker.guard.is_some());
+        Self { looked_up: asker.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))) }
+    }
+
+    /// Whether there is anything that somebody may not.
+    pub(crate) fn are_bounded(&self) -> bool {
+        self.looked_up.is_some()
+    }
+
+    fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
+        let Some((asker, known)) = &self.looked_up else { return true };
+        let guard = asker.guard.as_ref().expect("looked at when it was made");
+        guard.allows(&known.acls, &asker.who, operation, (kind, name))
+    }
+
+    pub(crate) fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        allowed(self.may(operation, Kind::Topic, name), ErrorCode::TopicAuthorizationFailed)
+    }
+
+    /// Whether it may know of all these topics.
+    pub(crate) fn see_topics<'n>(
+        &self,
+        names: impl Iterator<Item = &'n String>,
+    ) -> Result<(), ErrorCode> {
+        let mut names = names.take_while(|_| self.are_bounded());
+        names.try_for_each(|name| self.topic(Operation::Describe, name))
+    }
+
+    pub(crate) fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        allowed(self.may(operation, Kind::Group, id), ErrorCode::GroupAuthorizationFailed)
+    }
+
+    pub(crate) fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        allowed(self.may(operation, Kind::Cluster, CLUSTER), ErrorCode::ClusterAuthorizationFailed)
+    }
+
+    pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        let error = ErrorCode::TransactionalIdAuthorizationFailed;
+        allowed(self.may(operation, Kind::TransactionalId, id), error)
+    }
+
+    /// Whether it may make a topic of this name: such, or any.
+    pub(crate) fn create_topic(&self, name: &str) -> Result<(), ErrorCode> {
+        self.cluster(Operation::Create).or_else(|_| self.topic(Operation::Create, name))
+    }
+
+    /// Whether there is a topic that it may write to: who writes nowhere needs no producer id.
+    pub(crate) fn write_anywhere(&self) -> Result<(), ErrorCode> {
+        let Some((asker, known)) = &self.looked_up else { return Ok(()) };
+        let guard = asker.guard.as_ref().expect("looked at when it was made");
+        let may = guard.allows_any(&known.acls, &asker.who, Operation::Write, Kind::Topic);
+        allowed(may, ErrorCode::ClusterAuthorizationFailed)
+            .or_else(|_| self.cluster(Operation::IdempotentWrite))
+    }
+
+    /// What there is for a request that does something to these topics: those that it may not touch are not there. Else where
+    /// the request is read, on each shard, somebody would have to ask again.
+    pub(crate) fn seen<'t>(
+        &self,
+        image: Arc<MetadataImage>,
+        operation: Operation,
+        topics: impl Iterator<Item = TopicRef<'t>>,
+    ) -> Arc<MetadataImage> {
+        if !self.are_bounded() {
+            return image;
+        }
+        let (mut hidden, mut last) = (BTreeSet::new(), None);
+        for topic in topics.filter_map(|topic| image.named(topic)) {
+            // Its partitions come one after the other.
+            if last.replace(topic.id) != Some(topic.id)
+                && self.topic(operation, &topic.name).is_err()
+            {
+                hidden.insert(topic.id);
+            }
+        }
+        if hidden.is_empty() { image } else { Arc::new(image.without(&hidden)) }
+    }
+
+    /// Why a topic is not there for a request that does something to it, if `error` is what it looks like.
+    pub(crate) fn why_unseen(
+        &self,
+        image: &MetadataImage,
+        operation: Operation,
+        topic: TopicRef<'_>,
+        error: ErrorCode,
+    ) -> ErrorCode {
+        let name = match (topic, image.named(topic)) {
+            (TopicRef::Name(name), _) => name,
+            (_, Some(topic)) => &topic.name,
+            (_, None) => return error,
+        };
+        self.topic(operation, name).err().unwrap_or(error)
+    }
+
+    /// Takes out what may not be asked for, each beside why.
+    pub(crate) fn take_out<T>(
+        &self,
+        all: &mut Vec<T>,
+        check: impl Fn(&Self, &T) -> Result<(), ErrorCode>,
+    ) -> Vec<(T, ErrorCode)> {
+        if !self.are_bounded() {
+            return Vec::new();
+        }
+        let (mut allowed, mut refused) = (Vec::new(), Vec::new());
+        for one in std::mem::take(all) {
+            match check(self, &one) {
+                Ok(()) => allowed.push(one),
+                Err(error) => refused.push((one, error)),
+            }
+        }
+        *all = allowed;
+        refused
+    }
+
+    /// For what is decided in parts.
+    pub(crate) fn withhold<R: InParts>(
+        &self,
+        image: &MetadataImage,
+        asked: &mut R,
+    ) -> Option<Withheld<R::Answer>> {
+        if !self.are_bounded() {
+            return None;
+        }
+        let may = |operation, kind, name: &str| self.may(operation, kind, name);
+        let name_of = |id| image.by_id.get(&id).map(|topic| topic.name.to_string());
+        let is_there = |name: &str| image.topic(name).is_some();
+        Some(asked.withhold(&Permits { may: &may, name_of: &name_of, is_there: &is_there }))
+    }
+
+    /// What it may do to a topic, as bits by Kafka's numbers.
+    pub(crate) fn to_topic(&self, name: &str) -> i32 {
+        self.bits(&TO_TOPICS, Kind::Topic, name)
+    }
+
+    /// The same to a group.
+    pub(crate) fn to_group(&self, id: &str) -> i32 {
+        self.bits(&TO_GROUPS, Kind::Group, id)
+    }
+
+    /// The same to the cluster; nothing is told to who may not see it.
+    pub(crate) fn to_cluster(&self) -> i32 {
+        let sees = self.cluster(Operation::Describe).is_ok();
+        if sees { self.bits(&TO_CLUSTER, Kind::Cluster, CLUSTER) } else { 0 }
+    }
+
+    fn bits(&self, all: &[Operation], kind: Kind, name: &str) -> i32 {
+        let allowed = all.iter().filter(|operation| self.may(**operation, kind, name));
+        allowed.map(|operation| 1 << operation.number()).sum()
+    }
+}
+
+fn allowed(may: bool, else_error: ErrorCode) -> Result<(), ErrorCode> {
+    if may { Ok(()) } else { Err(else_error) }
+}

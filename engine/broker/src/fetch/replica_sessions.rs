@@ -1,0 +1,361 @@
+//! Fetch sessions of followers (KIP-227): a fetch costs what its busy partitions cost, however many are idle.
+//!
+//! Now and then a session has a *roll call*: all its partitions are read, and each hears that its follower is still there.
+//! One of which the follower has all, and knows that all is committed, is *idle* from then on: it is left out until the
+//! follower names it, or it tells the session that it has news. A session ends with its connection.
+
+use crate::fetch::fetch_sessions::{PARTITIONS_OF_ALL_MAX, Part, Served};
+use crate::fetch::pending_requests::Token;
+use metadata::image::MetadataImage;
+use model::{ErrorCode, PartitionIndex, TopicPartition, TopicRef};
+use runtime::clock::Nanos;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use wire::fetch::{
+    BY_ID, FetchPartition, FetchRequest, FetchResult, next_session_epoch, put_full_request,
+};
+
+/// The session epoch by which the shards that read a written-out request know a roll call.
+const ROLL_CALL: i32 = 0;
+/// Roll calls within `replica.lag.time.max.ms`: the next record must not find a follower that was silent for that long.
+const ROLL_CALLS_A_LAG: u64 = 4;
+/// A roll call is answered at once, so they must not follow each other without a pause.
+const ROLL_CALLS_APART_MS: u64 = 50;
+
+/// Whether partitions that this request finds idle are to tell its session of news.
+pub(crate) fn is_roll_call(fetch: &FetchRequest<'_>) -> bool {
+    fetch.replica_id >= 0 && fetch.session_id != 0 && fetch.session_epoch == ROLL_CALL
+}
+
+/// Whether a follower has all that is committed, and nothing else to learn from this result.
+pub(crate) fn is_idle(asked: &FetchPartition<'_>, result: &FetchResult) -> bool {
+    result.may_have_records() && result.high_watermark == asked.fetch_offset
+}
+
+struct Copied {
+    asked: FetchPartition<'static>,
+    /// The HighWatermark and the log's start that the follower knows.
+    told: Option<(i64, i64)>,
+}
+
+#[derive(Default)]
+struct Session {
+    /// Of the next request.
+    epoch: i32,
+    partitions: BTreeMap<TopicPartition, Copied>,
+    /// Those that are not idle.
+    busy: BTreeSet<TopicPartition>,
+    /// Those of the request that is being served, in its order, and whether each is told.
+    read: Vec<TopicPartition>,
+    told: Vec<bool>,
+    /// One has news that is not among them.
+    has_news: bool,
+    /// The request, while it waits.
+    waiting: Option<Token>,
+    /// An answer has room for some only: the next begins behind this one (`Served`).
+    last: Option<TopicPartition>,
+    roll_call_at: Nanos,
+    /// The metadata at the last roll call.
+    image: Weak<MetadataImage>,
+}
+
+fn id_of(topic: TopicRef<'_>, partition: i32) -> TopicPartition {
+    let TopicRef::Id(topic_id) = topic else { unreachable!("sessions begin with BY_ID") };
+    TopicPartition { topic_id, partition: PartitionIndex(partition) }
+}
+
+impl Session {
+    fn change(&mut self, fetch: &FetchRequest<'_>) {
+        self.epoch = next_session_epoch(fetch.session_epoch);
+        for asked in fetch.partitions() {
+            let id = id_of(asked.topic, asked.partition);
+            let goes_on = |known: &&Copied| {
+                known.asked.current_leader_epoch == asked.current_leader_epoch
+                    && known.asked.fetch_offset <= asked.fetch_offset
+            };
+            let told = self.partitions.get(&id).filter(goes_on).and_then(|known| known.told);
+            self.partitions.insert(id, Copied { asked: asked.of(TopicRef::Id(id.topic_id)), told });
+            self.busy.insert(id);
+        }
+        fetch.forgotten(|topic, partition| {
+            let id = id_of(topic, partition);
+            self.partitions.remove(&id);
+            self.busy.remove(&id);
+        });
+    }
+}
+
+/// The sessions of the followers that are connected to a shard.
+pub(crate) struct ReplicaSessions {
+    roll_call_every: Duration,
+    last_id: Cell<i32>,
+    /// By the follower's end of the connection.
+    ids: RefCell<BTreeMap<SocketAddr, i32>>,
+    sessions: RefCell<BTreeMap<i32, Session>>,
+}
+
+impl ReplicaSessions {
+    pub(crate) fn new(lag_ms_max: u64) -> Self {
+        let every_ms = (lag_ms_max / ROLL_CALLS_A_LAG).clamp(ROLL_CALLS_APART_MS, 60_000);
+        Self {
+            roll_call_every: Duration::from_millis(every_ms),
+            last_id: Cell::new(0),
+            ids: RefCell::default(),
+            sessions: RefCell::default(),
+        }
+    }
+
+    /// Finds out what the request is to the session of its connection, and brings that up to date.
+    pub(crate) fn begin(
+        &self,
+        peer: Option<SocketAddr>,
+        fetch: &FetchRequest<'_>,
+        version: i16,
+    ) -> Result<Part, ErrorCode> {
+        let without = match fetch.session_epoch {
+            1.. => Err(ErrorCode::FetchSessionIdNotFound),
+            _ => Ok(Part::Sessionless),
+        };
+        let Some(peer) = peer.filter(|_| version >= BY_ID) else { return without };
+        if fetch.session_epoch <= 0 {
+            self.end(peer);
+        }
+        let id = if fetch.session_epoch == 0 { self.create(peer) } else { fetch.session_id };
+        if self.ids.borrow().get(&peer) != Some(&id) {
+            return without;
+        }
+        let mut sessions = self.sessions.borrow_mut();
+        let Some(session) = sessions.get_mut(&id) else { return without };
+        if fetch.session_epoch != session.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        let before = session.partitions.len();
+        session.change(fetch);
+        let grew = session.partitions.len() > before;
+        let held = sessions.values().map(|session| session.partitions.len());
+        if grew && held.sum::<usize>() > PARTITIONS_OF_ALL_MAX {
+            sessions.remove(&id);
+            return without;
+        }
+        Ok(Part::Copies(id))
+    }
+
+    fn create(&self, peer: SocketAddr) -> i32 {
+        let mut sessions = self.sessions.borrow_mut();
+        let mut ids = (self.last_id.get()..i32::MAX).chain(0..).map(|before| before + 1);
+        let id = ids.find(|id| !sessions.contains_key(id)).expect("fewer connections than ids");
+        self.last_id.set(id);
+        sessions.insert(id, Session::default());
+        self.ids.borrow_mut().insert(peer, id);
+        id
+    }
+
+    /// Ends the session of a connection, if it has one.
+    pub(crate) fn end(&self, peer: SocketAddr) {
+        if let Some(id) = self.ids.borrow_mut().remove(&peer) {
+            self.sessions.borrow_mut().remove(&id);
+        }
+    }
+
+    /// Writes out the request that `fetch` stands for: of what is busy, or a roll call.
+    pub(crate) fn put_request(
+        &self,
+        out: &mut Vec<u8>,
+        version: i16,
+        id: i32,
+        mut fetch: FetchRequest<'_>,
+        image: &Arc<MetadataImage>,
+        now: Nanos,
+    ) {
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(&id).expect("begun, or found to have news, just now");
+        (fetch.session_id, fetch.session_epoch) = (id, session.epoch);
+        (session.has_news, session.waiting) = (false, None);
+        session.read.clear();
+        // With new metadata a leader may know nothing of its followers any more.
+        let is_changed = session.image.as_ptr() != Arc::as_ptr(image);
+        if is_changed || now >= session.roll_call_at {
+            (fetch.session_epoch, fetch.max_wait_ms) = (ROLL_CALL, 0);
+            session.image = Arc::downgrade(image);
+            session.roll_call_at = now + self.roll_call_every;
+            session.read.extend(session.partitions.keys());
+            // Now, not with the answer: news may come before that.
+            session.busy.clear();
+        } else {
+            session.read.extend(&session.busy);
+        }
+        let first = session.read.partition_point(|id| Some(*id) <= session.last);
+        session.read.rotate_left(first);
+        let asked: Vec<_> = session.read.iter().map(|id| session.partitions[id].asked).collect();
+        put_full_request(out, version, &fetch, asked.iter().copied());
+    }
+
+    /// A partition that was idle has news. The request that waits without it, if there is one.
+    pub(crate) fn on_news(&self, id: i32, partition: TopicPartition) -> Option<Token> {
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(&id)?;
+        if !session.partitions.contains_key(&partition) || !session.busy.insert(partition) {
+            return None;
+        }
+        session.has_news = true;
+        session.waiting.take()
+    }
+
+    /// Whether the session's request may wait: else it lacks a partition with news, and is to be written out again.
+    pub(crate) fn may_wait(&self, id: i32, token: Token) -> bool {
+        self.sessions.borrow_mut().get_mut(&id).is_none_or(|session| {
+            session.waiting = Some(token);
+            !session.has_news
+        })
+    }
+
+    /// As `FetchSessions::tell`.
+    pub(crate) fn tell(
+        &self,
+        id: i32,
+        results: impl ExactSizeIterator<Item = FetchResult>,
+        with: impl FnOnce(&[bool]),
+    ) -> bool {
+        let mut sessions = self.sessions.borrow_mut();
+        let session = sessions.get_mut(&id).filter(|session| session.read.len() == results.len());
+        let Some(session) = session else { return false };
+        session.told.clear();
+        let mut served = Served::default();
+        for (turn, (id, result)) in session.read.iter().zip(results).enumerate() {
+            let Some(known) = session.partitions.get_mut(id) else { return false };
+            let now = (result.high_watermark, result.log_start_offset);
+            let now = result.may_have_records().then_some(now);
+            let has_records = result.records_bytes > 0;
+            session.told.push(has_records || now.is_none() || now != known.told);
+            known.told = now;
+            served.note(turn, &result);
+            if !is_idle(&known.asked, &result) {
+                session.busy.insert(*id);
+            }
+        }
+        session.last = served.last.map(|turn| session.read[turn]).or(session.last);
+        with(&session.told);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fetch::pending_requests::Requests;
+    use model::TopicId;
+    use wire::fetch::{FetchAsk, FetchLimits, Replica, put_partitions_request};
+    use wire::primitives::Reader;
+
+    const TOPIC: TopicRef<'_> = TopicRef::Id(TopicId([7; 16]));
+    const LAG_MS: u64 = 30_000;
+
+    /// A follower of three partitions, which is at offset 5 of each.
+    struct Follower {
+        sessions: ReplicaSessions,
+        image: Arc<MetadataImage>,
+        port: u16,
+        session: (i32, i32),
+        now: Nanos,
+    }
+
+    impl Follower {
+        fn in_its_first_roll_call() -> Self {
+            let (sessions, image) = (ReplicaSessions::new(LAG_MS), Arc::default());
+            let mut follower = Self { sessions, image, port: 1, session: (0, 0), now: Nanos(1) };
+            assert_eq!(follower.asks(&[0, 1, 2], &[]), Ok(vec![0, 1, 2]));
+            follower
+        }
+
+        fn peer(&self) -> SocketAddr {
+            SocketAddr::from(([10, 0, 0, 1], self.port))
+        }
+
+        /// Which partitions are read for it.
+        fn asks(&mut self, named: &[i32], forgotten: &[i32]) -> Result<Vec<i32>, ErrorCode> {
+            let limits = FetchLimits {
+                max_wait_ms: 500,
+                min_bytes: 1,
+                max_bytes: 99,
+                partition_max_bytes: 99,
+                read_committed: false,
+            };
+            let forgotten: &Vec<_> = &forgotten.iter().map(|index| id_of(TOPIC, *index)).collect();
+            let (session_id, session_epoch) = self.session;
+            let replica = Replica { id: 2, epoch: 1, session_id, session_epoch, forgotten };
+            let named = named.iter().map(|&partition| {
+                FetchPartition::of_consumer(TOPIC, FetchAsk { partition, offset: 5 }, 99)
+            });
+            let (mut sent, mut out) = (Vec::new(), Vec::new());
+            put_partitions_request(&mut sent, 17, limits, Some(replica), named);
+            let fetch = FetchRequest::read(Reader::new(&sent), 17).unwrap();
+            let Part::Copies(id) = self.sessions.begin(Some(self.peer()), &fetch, 17)? else {
+                panic!("no session")
+            };
+            self.session = (id, session_epoch + 1);
+            self.sessions.put_request(&mut out, 17, id, fetch, &self.image, self.now);
+            let read = FetchRequest::read(Reader::new(&out), 17).unwrap();
+            Ok(read.partitions().map(|asked| asked.partition).collect())
+        }
+
+        /// Which of these HighWatermarks it is told.
+        fn hears(&self, high_watermarks: &[i64]) -> Vec<bool> {
+            let results = high_watermarks.iter().map(|&high_watermark| FetchResult {
+                high_watermark,
+                ..FetchResult::refused(ErrorCode::None)
+            });
+            let mut heard = Vec::new();
+            assert!(self.sessions.tell(self.session.0, results, |told| heard = told.to_vec()));
+            heard
+        }
+    }
+
+    #[test]
+    fn idle_partitions_are_read_when_they_are_named_or_have_news() {
+        let mut follower = Follower::in_its_first_roll_call();
+        assert_eq!(follower.hears(&[5, 4, 5]), [true; 3]);
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![1]), "its HighWatermark is still to come");
+        assert_eq!(follower.hears(&[4]), [false]);
+        assert_eq!(follower.asks(&[0], &[1]), Ok(vec![0]));
+        let (id, token) = (follower.session.0, Requests::new(0).open(0).token);
+        assert!(follower.sessions.may_wait(id, token));
+        assert_eq!(follower.sessions.on_news(id, id_of(TOPIC, 1)), None, "it is forgotten");
+        assert_eq!(follower.sessions.on_news(id, id_of(TOPIC, 2)), Some(token));
+        assert!(!follower.sessions.may_wait(id, token));
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 2]));
+    }
+
+    #[test]
+    fn news_that_comes_during_a_roll_call_is_kept() {
+        let mut follower = Follower::in_its_first_roll_call();
+        follower.sessions.on_news(follower.session.0, id_of(TOPIC, 2));
+        follower.hears(&[5; 3]);
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![2]));
+    }
+
+    #[test]
+    fn all_are_read_well_before_the_follower_is_late_and_with_new_metadata() {
+        let mut follower = Follower::in_its_first_roll_call();
+        follower.hears(&[5; 3]);
+        follower.now = follower.now + Duration::from_millis(LAG_MS / 3);
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 1, 2]));
+        assert_eq!(follower.hears(&[5; 3]), [false; 3]);
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![]));
+        follower.image = Arc::default();
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 1, 2]));
+    }
+
+    #[test]
+    fn a_session_is_its_connections_alone_and_ends_with_it() {
+        let mut follower = Follower::in_its_first_roll_call();
+        follower.port = 2;
+        assert_eq!(follower.asks(&[0], &[]), Err(ErrorCode::FetchSessionIdNotFound));
+        (follower.port, follower.session.1) = (1, 9);
+        assert_eq!(follower.asks(&[0], &[]), Err(ErrorCode::InvalidFetchSessionEpoch));
+        follower.sessions.end(follower.peer());
+        assert!(follower.sessions.sessions.borrow().is_empty());
+    }
+}

@@ -1,0 +1,300 @@
+//! What shards contribute to a fetch: records are the log's own memory.
+
+use crate::fetch::linger::Tail;
+use model::limits::BATCH_HEADER_BYTES;
+use model::record_batch::stored_prefix;
+use model::{BatchBuilder, Offset, RecordBatch};
+use partition::Producers;
+use runtime::buffer::{ChunkWriter, SharedBytes};
+use storage::Log;
+use wire::fetch::{AbortedTransaction, FetchResult};
+
+/// What one shard contributes to a fetch. Boxes of it travel between shards and are used again.
+#[derive(Default)]
+pub(crate) struct ShardPart {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) aborted: Vec<AbortedTransaction>,
+    pub(crate) pieces: Vec<SharedBytes>,
+    pub(crate) bytes: usize,
+    pub(crate) failed: bool,
+    /// It tells a follower what that waits for, though it may have no records.
+    pub(crate) is_news: bool,
+    /// Who read it, and whether unasked, because something moved: then it is not parked there any more.
+    pub(crate) from: usize,
+    pub(crate) is_refreshed: bool,
+    /// To the shard that reads: most bytes, and whether to leave the token.
+    pub(crate) asked: Option<(usize, bool)>,
+    /// For the shard that answers: the other shares, and where each partition's entry is.
+    pub(crate) others: Vec<Box<Self>>,
+    pub(crate) order: Vec<(u32, u32)>,
+    pub(crate) cuts: Vec<usize>,
+}
+
+/// What is told of one partition, and where its records and aborted transactions are.
+pub(crate) struct Entry {
+    pub(crate) index: u32,
+    pub(crate) result: FetchResult,
+    pub(crate) pieces: (u32, u32),
+    pub(crate) aborted: (u32, u32),
+}
+
+impl ShardPart {
+    pub(crate) fn clear(&mut self) {
+        self.clear_own();
+        self.is_refreshed = false;
+        self.others.clear();
+        self.order.clear();
+        self.cuts.clear();
+    }
+
+    /// Whether it is to be sent however little it brings.
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.failed || self.is_news || self.others.iter().any(|other| other.is_urgent())
+    }
+
+    /// Whether its fetch is answered whatever other shards bring.
+    pub(crate) fn is_enough(&self, min_bytes: i32) -> bool {
+        self.is_urgent() || self.bytes as i64 >= i64::from(min_bytes)
+    }
+
+    /// What all shares bring, if that is little, and all that their reader may see.
+    pub(crate) fn tail(&self, read_committed: bool) -> Option<Tail> {
+        /// Beside so much the fetch itself costs little.
+        const BYTES_MAX: usize = 256 * 1024;
+        let shares = || std::iter::once(self).chain(self.others.iter().map(|other| &**other));
+        if !(1..BYTES_MAX).contains(&shares().map(|share| share.bytes).sum()) {
+            return None;
+        }
+        let (mut ends, mut batches) = (0i64, 0);
+        for share in shares() {
+            for Entry { result, pieces, .. } in &share.entries {
+                ends = ends.wrapping_add(result.high_watermark);
+                let records = &share.pieces[pieces.0 as usize..pieces.1 as usize];
+                let Some((_, to)) = span_of(records) else { continue };
+                let end =
+                    if read_committed { result.last_stable_offset } else { result.high_watermark };
+                if to.0 < end || result.records_bytes == 0 {
+                    return None;
+                }
+                batches += heads(records).take(2).count();
+            }
+        }
+        Some(Tail { ends, has_several_batches: batches > 1 })
+    }
+
+    /// Forgets what was read here, and keeps the other shards' shares.
+    pub(crate) fn clear_own(&mut self) {
+        self.entries.clear();
+        self.aborted.clear();
+        self.pieces.clear();
+        (self.bytes, self.failed, self.is_news) = (0, false, false);
+    }
+
+    /// Slabs that answers hold cannot be used again. If these make the cache larger than it is meant to be,
+    /// the pieces from `first` on become a copy: an answer that nobody takes then holds its own bytes only.
+    pub(crate) fn let_go_of_slabs(&mut self, log: &Log, first: usize) {
+        if !log.home().cache_is_over_budget() || self.pieces.len() == first {
+            return;
+        }
+        let bytes = self.pieces[first..].iter().map(|piece| piece.len()).sum();
+        let mut copy = ChunkWriter::with_capacity(bytes);
+        for piece in self.pieces.drain(first..) {
+            copy.append(&piece);
+        }
+        self.pieces.push(copy.share(0..bytes));
+    }
+
+    /// Leaves out what was just read if it is one batch that is larger than may be: only the first that has records
+    /// is given whole however large it is, so that its reader gets on.
+    pub(crate) fn keep_within(&mut self, first_piece: usize, bytes_max: usize) {
+        let read: usize = self.pieces[first_piece..].iter().map(|piece| piece.len()).sum();
+        if self.bytes > 0 && read > bytes_max {
+            self.pieces.truncate(first_piece);
+        }
+    }
+
+    /// Leaves out the last batch of what was just read if `bytes_max` has cut it: its reader would throw it away, and ask for it
+    /// again. Of small batches that is not worth the search.
+    pub(crate) fn keep_whole(&mut self, first_piece: usize, bytes_max: usize) {
+        const SEARCHED_MAX: usize = 32;
+        let pieces = &self.pieces[first_piece..];
+        let mut read: usize = pieces.iter().map(|piece| piece.len()).sum();
+        if read < bytes_max {
+            return;
+        }
+        let is_cut = |(at, head): &(usize, Head)| {
+            RecordBatch::total_bytes(head).is_some_and(|bytes| at + bytes > read)
+        };
+        let Some((whole @ 1.., _)) = heads(pieces).take(SEARCHED_MAX).find(is_cut) else { return };
+        while let Some(last) = self.pieces.pop_if(|_| read > whole) {
+            read -= last.len();
+            if read < whole {
+                self.pieces.push(last.slice(0..whole - read));
+            }
+        }
+    }
+
+    /// Has what was just read for a follower begin where that one ends, if it ends within a gap: Apache Kafka's take no batch
+    /// that begins before.
+    pub(crate) fn shorten_gap(&mut self, first_piece: usize, from: Offset) {
+        let mut head = [0; BATCH_HEADER_BYTES];
+        let read = self.pieces[first_piece..].iter().flat_map(|piece| piece.iter());
+        head.iter_mut().zip(read).for_each(|(place, byte)| *place = *byte);
+        // Only a batch without records ends with its header.
+        let Ok((gap, _)) = RecordBatch::split_first(&head) else { return };
+        if gap.base_offset() >= from || gap.last_offset() < from || gap.producer().is_some() {
+            return;
+        }
+        let mut builder = BatchBuilder::default();
+        let rest = builder.gap(gap.last_offset().since(from) as i32 + 1);
+        let (rest, _) = RecordBatch::split_first(rest).expect("built just now");
+        let prefix = stored_prefix(rest, from, gap.leader_epoch());
+        self.pieces.truncate(first_piece);
+        self.pieces.push(SharedBytes::copy_of(&[&prefix, &rest.bytes()[prefix.len()..]].concat()));
+    }
+
+    /// Takes another shard's share, in place of an older one of the same shard, which is given back.
+    pub(crate) fn put(&mut self, other: Box<Self>) -> Option<Box<Self>> {
+        match self.others.iter_mut().find(|before| before.from == other.from) {
+            Some(before) => Some(std::mem::replace(before, other)),
+            None => {
+                self.others.push(other);
+                None
+            }
+        }
+    }
+
+    /// Leaves out the records of the last partitions until all shares together hold `bytes_max` at most;
+    /// the first partition that has records keeps them. Each share was read within a part of
+    /// `bytes_max`, but for one whole batch.
+    pub(crate) fn trim(&mut self, bytes_max: usize) {
+        let total =
+            |share: &Self| share.bytes + share.others.iter().map(|o| o.bytes).sum::<usize>();
+        let mut over = total(self).saturating_sub(bytes_max);
+        if over == 0 {
+            return;
+        }
+        let mut all: Vec<&mut Entry> = self.entries.iter_mut().collect();
+        all.extend(self.others.iter_mut().flat_map(|other| &mut other.entries));
+        all.retain(|entry| entry.result.records_bytes > 0);
+        all.sort_by_key(|entry| entry.index);
+        for entry in all.into_iter().skip(1).rev() {
+            if over == 0 {
+                break;
+            }
+            over = over.saturating_sub(entry.result.records_bytes);
+            entry.result.records_bytes = 0;
+            entry.aborted.1 = entry.aborted.0;
+        }
+    }
+
+    /// Puts the aborted transactions beside the records that were pushed last.
+    pub(crate) fn tell_aborted(&mut self, producers: &Producers) {
+        if producers.none_aborted() {
+            return;
+        }
+        let entry = self.entries.last_mut().expect("pushed just now");
+        let records = &self.pieces[entry.pieces.0 as usize..entry.pieces.1 as usize];
+        let Some((from, to)) = span_of(records) else { return };
+        self.aborted.extend(producers.aborted(from, to).map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer.0,
+            first_offset: aborted.first.0,
+        }));
+        entry.aborted.1 = self.aborted.len() as u32;
+    }
+
+    pub(crate) fn push(&mut self, index: u32, mut result: FetchResult, first_piece: usize) {
+        let range = first_piece..self.pieces.len();
+        result.records_bytes = self.pieces[range.clone()].iter().map(|piece| piece.len()).sum();
+        self.bytes += result.records_bytes;
+        self.failed |= !result.may_have_records();
+        let pieces = (range.start as u32, range.end as u32);
+        let aborted = (self.aborted.len() as u32, self.aborted.len() as u32);
+        self.entries.push(Entry { index, result, pieces, aborted });
+    }
+}
+
+/// Enough of a batch's header to know its length and its offsets.
+type Head = [u8; 27];
+
+/// The head of each batch in these bytes, and where that batch begins. The last one may be cut.
+fn heads(mut pieces: &[SharedBytes]) -> impl Iterator<Item = (usize, Head)> {
+    let (mut next, mut passed) = (Some(0), 0);
+    std::iter::from_fn(move || {
+        let at = next?;
+        while passed + pieces.first()?.len() <= at {
+            passed += pieces[0].len();
+            pieces = &pieces[1..];
+        }
+        let behind = pieces[1..].iter().flat_map(|piece| piece.iter());
+        let mut bytes = pieces[0][at - passed..].iter().chain(behind);
+        let mut head = Head::default();
+        for place in &mut head {
+            *place = *bytes.next()?;
+        }
+        next = RecordBatch::total_bytes(&head).map(|bytes| at + bytes);
+        Some((at, head))
+    })
+}
+
+/// The offset of the first batch in these bytes, and the one behind the last batch.
+fn span_of(pieces: &[SharedBytes]) -> Option<(Offset, Offset)> {
+    let mut span = None;
+    for (_, head) in heads(pieces) {
+        RecordBatch::total_bytes(&head)?;
+        let base = i64::from_be_bytes(head[..8].try_into().expect("8 bytes"));
+        let delta = i32::from_be_bytes(head[23..].try_into().expect("4 bytes"));
+        let (first, _) = *span.get_or_insert((Offset(base), Offset(base)));
+        span = Some((first, Offset(base.saturating_add(i64::from(delta) + 1))));
+    }
+    span
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_reaches_the_end_is_a_tail() {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(&[7; 40]), &[]);
+        let batch = SharedBytes::copy_of(builder.finish(model::Compression::None));
+        let share_of = |last_stable_offset, high_watermark| {
+            let mut share = ShardPart::default();
+            share.pieces.push(batch.clone());
+            let none = FetchResult::refused(model::ErrorCode::None);
+            share.push(0, FetchResult { high_watermark, last_stable_offset, ..none }, 0);
+            share
+        };
+        let seen = |share: &ShardPart, read_committed| {
+            share.tail(read_committed).map(|tail| (tail.ends, tail.has_several_batches))
+        };
+        assert_eq!(seen(&ShardPart::default(), false), None);
+        let mut share = share_of(1, 1);
+        assert_eq!(seen(&share, false), Some((1, false)));
+        share.others.push(Box::new(share_of(1, 5)));
+        assert_eq!([seen(&share, true), seen(&share, false)], [Some((6, true)), None]);
+    }
+
+    #[test]
+    fn a_batch_that_is_cut_is_left_out_wherever_pieces_end() {
+        let mut builder = BatchBuilder::default();
+        builder.begin(0);
+        builder.push(0, None, Some(&[7; 40]), &[]);
+        let batch = builder.finish(model::Compression::None).to_vec();
+        let log = batch.repeat(3);
+        for (read, piece_bytes) in
+            (1..=log.len()).flat_map(|read| [(read, 5), (read, batch.len()), (read, 999)])
+        {
+            let mut share = ShardPart::default();
+            share.pieces.push(SharedBytes::copy_of(b"of another partition"));
+            share.pieces.extend(log[..read].chunks(piece_bytes).map(SharedBytes::copy_of));
+            share.keep_whole(1, read);
+            let left: Vec<u8> = share.pieces[1..].iter().flat_map(|piece| piece.to_vec()).collect();
+            // Not the only one, and not for a few bytes.
+            let stays = read < batch.len() || read % batch.len() < size_of::<Head>();
+            assert_eq!(left, log[..if stays { read } else { read - read % batch.len() }]);
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Follows the log of the controllers, and has every shard see what it says.
+
+use crate::cluster::controllers;
+use crate::cluster::member::Member;
+use crate::cluster::registration::see_durability;
+use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
+use crate::metadata::broker_settings;
+use crate::observe::logging::warning;
+use crate::replication::checkpoint;
+use crate::shard::shard::Shard;
+use client::{Connection, Fetcher, fetch_snapshot};
+use metadata::image::MetadataImage;
+use metadata::log::MetadataLog;
+use model::{ErrorCode, TopicId};
+use runtime::clock::{self, Nanos};
+use runtime::{spawn, timer};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage::directory::catalog::Catalog;
+use storage::directory::topic_changes::{NotChanged, TopicChange};
+use wire::messages::{LogFetchResponse, LogFetchedPartition, SnapshotId};
+
+const WAIT_MS: i32 = 500;
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(100);
+const TELL_EVERY: Duration = Duration::from_secs(30);
+/// What a full disk kept from being made is tried again so often.
+const AGAIN_EVERY: Duration = Duration::from_secs(5);
+
+/// Why a fetch led to nothing.
+enum Failure {
+    /// Another controller may know more, or this one later.
+    Passes(String),
+    /// It cannot go on.
+    Stays(String),
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self::Passes(why)
+    }
+}
+
+struct MetadataListener {
+    shard: Rc<Shard>,
+    member: Rc<Member>,
+    log: MetadataLog,
+    leader_epoch: i32,
+    /// Settings that mean nothing here, told once.
+    told: BTreeSet<String>,
+    /// Not everything that the metadata says could be done.
+    again_at: Option<Nanos>,
+    due: Rc<Due>,
+}
+
+/// See the file's first line. Ends only if it cannot go on.
+pub(crate) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
+    let due = Rc::default();
+    spawn(rollback_guard::note_for_ever(Rc::clone(&shard), Rc::clone(&due)));
+    let mut observer = MetadataListener {
+        shard,
+        member,
+        log: MetadataLog::default(),
+        leader_epoch: 0,
+        told: BTreeSet::new(),
+        again_at: None,
+        due,
+    };
+    let mut told_at = Nanos(0);
+    loop {
+        let followed = match controllers::open_any(&observer.shard).await {
+            Ok((connection, _)) => {
+                controllers::tell_all(&observer.shard).await;
+                observer.follow(connection).await
+            }
+            Err(why) => Failure::Passes(why),
+        };
+        match followed {
+            Failure::Stays(why) => return observer.member.fail(why),
+            Failure::Passes(why) => {
+                if clock::now() >= told_at {
+                    told_at = clock::now() + TELL_EVERY;
+                    warning!("no metadata comes from the controllers, trying again: {why}");
+                }
+                controllers::forget(&observer.shard);
+                timer::sleep(RETRY).await;
+            }
+        }
+    }
+}
+
+impl MetadataListener {
+    /// Fetches from one controller until that fails.
+    async fn follow(&mut self, mut connection: Connection) -> Failure {
+        loop {
+            match self.fetch(&mut connection).await {
+                Ok(()) => {}
+                Err(failure) => return failure,
+            }
+        }
+    }
+
+    async fn fetch(&mut self, connection: &mut Connection) -> Result<(), Failure> {
+        let (request, version) = controllers::fetch(
+            &self.shard,
+            connection,
+            self.leader_epoch,
+            self.log.end(),
+            WAIT_MS,
+        )?;
+        let sent_at = clock::now();
+        let asked = connection.ask_within(&request, version, ANSWER_WITHIN);
+        let gone = async { Err(self.until_replaced(sent_at).await) };
+        let mut answer: LogFetchResponse = runtime::race(asked, gone).await?;
+        match ErrorCode::from_code(answer.error_code) {
+            ErrorCode::None => {}
+            ErrorCode::InconsistentClusterId => {
+                let why = "the controllers are those of another cluster than before".to_owned();
+                return Err(Failure::Stays(why));
+            }
+            error => return Err(Failure::Passes(error.name().to_owned())),
+        }
+        let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
+        let found =
+            found.ok_or_else(|| "the controller tells nothing of the metadata".to_owned())?;
+        let decided = (found.error_code == 0).then_some(found.high_watermark);
+        self.take(connection, found).await?;
+        if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
+            self.member.known_as_of.set(sent_at);
+            if self.member.controller_epoch.replace(self.leader_epoch) != self.leader_epoch {
+                self.member.changed.notify();
+            }
+        }
+        Ok(())
+    }
+
+    /// A machine that loses power ends no connection on which nothing is sent. Heartbeats notice it sooner.
+    async fn until_replaced(&self, sent_at: Nanos) -> String {
+        timer::sleep(Duration::from_millis(WAIT_MS as u64) + RETRY).await;
+        let Member { heard_at, unheard_at, changed, .. } = &*self.member;
+        changed.until(|| (sent_at..heard_at.get()).contains(&unheard_at.get()).then_some(())).await;
+        "it is silent, and heartbeats have found a controller anew".to_owned()
+    }
+
+    async fn take(
+        &mut self,
+        connection: &mut Connection,
+        found: LogFetchedPartition,
+    ) -> Result<(), Failure> {
+        let epoch = found.current_leader.leader_epoch;
+        match ErrorCode::from_code(found.error_code) {
+            ErrorCode::None => {}
+            ErrorCode::FencedLeaderEpoch if epoch > self.leader_epoch => {
+                self.leader_epoch = epoch;
+                return Ok(());
+            }
+            error => {
+                self.leader_epoch = self.leader_epoch.max(epoch);
+                return Err(Failure::Passes(error.name().to_owned()));
+            }
+        }
+        if found.snapshot_id.end_offset >= 0 {
+            let who = Fetcher {
+                replica_id: self.shard.node.id().0,
+                directory_id: TopicId::ZERO,
+                cluster_id: self.shard.node.cluster_id(),
+                leader_epoch: self.leader_epoch,
+            };
+            let snapshot = fetch_snapshot(connection, who, &found.snapshot_id).await?;
+            let SnapshotId { end_offset, epoch } = found.snapshot_id;
+            self.log.load(&snapshot, end_offset, epoch).map_err(Failure::Stays)?;
+            return self.publish().await;
+        }
+        if found.diverging_epoch.epoch >= 0 {
+            let parts = &found.diverging_epoch;
+            return self.log.truncate(parts.epoch, parts.end_offset).map_err(Failure::Stays);
+        }
+        self.log.append(&found.records.unwrap_or_default())?;
+        let changed = self.log.commit(found.high_watermark).map_err(Failure::Stays)?;
+        let is_due = self.again_at.is_some_and(|at| clock::now() >= at);
+        if changed || is_due || !self.member.is_caught_up.get() {
+            self.publish().await?;
+        }
+        self.note_applied();
+        Ok(())
+    }
+
+    fn note_applied(&self) {
+        let end = self.log.applied();
+        self.member.applied.set(end);
+        self.shard.node.metadata_end.store(end, Ordering::Relaxed);
+    }
+
+    /// Has every shard see what is committed, once this broker is in it as it is registered now: what was said of the one
+    /// before does not concern it.
+    async fn publish(&mut self) -> Result<(), Failure> {
+        let (node, cluster) = (&self.shard.node, self.log.cluster());
+        let me = cluster.brokers.get(&node.id());
+        if me.is_none_or(|me| me.epoch != node.broker_epoch()) {
+            return Ok(());
+        }
+        node.check_enforces(&cluster.secured).map_err(Failure::Stays)?;
+        let (set, before) = (&node.config.set, self.shard.image());
+        let last = self.log.applied() - 1;
+        let (image, unknown) = MetadataImage::of_cluster(cluster, last, node.id(), set, &before);
+        for text in unknown.into_iter().chain(broker_settings::unapplied(&image)) {
+            if self.told.insert(text.clone()) {
+                warning!("a setting is not taken as it is: {text}");
+            }
+        }
+        let listener = &node.config.member.as_ref().expect("only members observe").listener;
+        for (id, other) in
+            image.brokers.iter().filter(|(_, one)| !one.endpoints.contains_key(listener))
+        {
+            let names: Vec<&String> = other.endpoints.keys().collect();
+            let text = format!("broker {id} has no listener {listener}, only {names:?}");
+            if self.told.insert(text.clone()) {
+                warning!(
+                    "{text}: nothing is copied from it; all brokers need the same inter.broker.listener.name"
+                );
+            }
+        }
+        let has_quotas = |image: &MetadataImage| image.secured.quotas.entries().next().is_some();
+        if has_quotas(&image) && !has_quotas(&before) {
+            warning!("the cluster has quotas: this broker holds no client to them");
+        }
+        see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
+        let done = place(&self.shard, &image).await;
+        for to in 0..self.shard.mailbox.shards() {
+            let image = Arc::clone(&image);
+            self.shard.call(to, move |shard| async move { shard.obey(image) }).await;
+        }
+        self.shard.node.cluster.see(&image, self.shard.node.id());
+        self.shard.node.throttles.see(&image);
+        self.again_at = done.err().map(|why| {
+            warning!("not all that the controllers want can be done, trying again: {why}");
+            clock::now() + AGAIN_EVERY
+        });
+        self.note_applied();
+        let (offset, epoch) = (self.log.applied(), self.log.applied_epoch());
+        self.due.set(AppliedMetadata { offset, epoch, told_in: self.leader_epoch, is_lost: false });
+        self.member.is_caught_up.set(true);
+        self.member.changed.notify();
+        Ok(())
+    }
+}
+
+/// Makes partitions that this broker is to have, and removes those that it is not to have any more.
+async fn place(shard: &Rc<Shard>, image: &Arc<MetadataImage>) -> Result<(), String> {
+    let catalogue = shard.catalogue();
+    let turn = catalogue.turns.take(());
+    turn.come().await;
+    let (me, some_went) = (shard.node.id(), Cell::new(false));
+    let change = |catalog: &mut Catalog| {
+        let before = std::mem::take(&mut catalog.here);
+        (catalog.topics, catalog.here) = image.placed_on(me);
+        let is_less = |(id, here): (&TopicId, &BTreeSet<i32>)| {
+            image.by_id.contains_key(id)
+                && catalog.here.get(id).is_none_or(|now| !now.is_superset(here))
+        };
+        some_went.set(before.iter().any(is_less));
+        Ok::<(), String>(())
+    };
+    let on_shard = async |to, step, change: &Arc<TopicChange>| {
+        let (change, image) = (Arc::clone(change), Arc::clone(image));
+        let body =
+            move |shard: Rc<Shard>| async move { shard.change_topics(step, &change, image).await };
+        shard.call(to, body).await
+    };
+    let shards = shard.mailbox.shards();
+    match catalogue.store.change(change, shard.homes(), shards, on_shard).await {
+        Ok(done) => done.map_err(|error| error.to_string())?,
+        Err(NotChanged::Refused(why)) => return Err(why),
+        Err(NotChanged::Disk(error)) => return Err(error.to_string()),
+    }
+    // They may come back, with other records.
+    if some_went.get() { checkpoint::note(shard).await } else { Ok(()) }
+}

@@ -1,0 +1,147 @@
+//! Counts connections per address and per listener, and limits their rate.
+//!
+//! Shards share this, behind a lock: it is touched when a connection begins and ends, and never while one is served.
+#![allow(clippy::disallowed_types)]
+
+use crate::config::Config;
+use metadata::alterations::{PER_IP, PER_IP_OVERRIDES};
+use metadata::image::MetadataImage;
+use metadata::topic_settings::address_limits;
+use runtime::clock::Nanos;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+/// What a connection counts against.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Address(IpAddr),
+    Listener(usize),
+}
+
+/// The open connections and the connection rates of all shards.
+pub(crate) struct ConnectionLimits {
+    broker_rate: Rate,
+    listener_rates: Vec<Rate>,
+    connections: Mutex<BTreeMap<Scope, usize>>,
+}
+
+/// One counted connection. Dropping it frees its place.
+pub(crate) struct ConnectionPermit {
+    peers: Arc<ConnectionLimits>,
+    scope: Scope,
+}
+
+/// A limit on new connections per second.
+struct Rate {
+    /// The average time between two connections.
+    distance: Duration,
+    /// When the next connection would start if they all kept that distance.
+    next: Mutex<Nanos>,
+}
+
+/// The connection limit of an address. A dynamic setting replaces the configured one.
+pub(crate) fn address_limit(config: &Config, image: &MetadataImage, address: IpAddr) -> usize {
+    let dynamic = |name| image.dynamic.get(name).map(|set| set.value.as_str());
+    let is_address = |host: &str| host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical() == address);
+    let own = match dynamic(PER_IP_OVERRIDES).and_then(|list| address_limits(list).ok()) {
+        Some(limits) => limits.into_iter().rfind(|(host, _)| is_address(host)).map(|(_, n)| n),
+        None => config.per_ip_overrides.get(&address).copied(),
+    };
+    own.or_else(|| dynamic(PER_IP)?.trim().parse().ok()).unwrap_or(config.connections_per_ip_max)
+}
+
+impl Rate {
+    fn new(per_second_max: usize) -> Self {
+        Self { distance: Duration::from_secs(1) / per_second_max as u32, next: Mutex::default() }
+    }
+
+    /// When a connection that is there `now` may begin: at once, as long as those of the last second were not too many.
+    fn begins_at(&self, now: Nanos) -> Nanos {
+        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_order = if next.since(now) > 0 { *next } else { now };
+        *next = in_order + self.distance;
+        // By so much the connections of one second may be ahead of it.
+        let ahead = Duration::from_secs(1).saturating_sub(self.distance).as_nanos() as u64;
+        Nanos(in_order.0.saturating_sub(ahead)).max(now)
+    }
+}
+
+impl ConnectionLimits {
+    pub(crate) fn new(config: &Config) -> Arc<Self> {
+        let listeners = config.listener_limits.iter();
+        Arc::new(Self {
+            broker_rate: Rate::new(config.connections_per_s_max),
+            listener_rates: listeners.map(|one| Rate::new(one.connections_per_s_max)).collect(),
+            connections: Mutex::default(),
+        })
+    }
+
+    /// When the rates of the broker and of its listener let a new connection start.
+    pub(crate) fn begins_at(&self, listener: usize, now: Nanos) -> Nanos {
+        self.broker_rate.begins_at(now).max(self.listener_rates[listener].begins_at(now))
+    }
+
+    /// Counts one more connection, unless the scope has reached `limit`.
+    pub(crate) fn connect(
+        self: &Arc<Self>,
+        scope: Scope,
+        limit: usize,
+    ) -> Option<ConnectionPermit> {
+        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        if connections.get(&scope).copied().unwrap_or(0) >= limit {
+            return None;
+        }
+        *connections.entry(scope).or_default() += 1;
+        Some(ConnectionPermit { peers: Arc::clone(self), scope })
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        let connections = self.peers.connections.lock();
+        let mut connections = connections.unwrap_or_else(PoisonError::into_inner);
+        if let Some(open) = connections.get_mut(&self.scope) {
+            *open -= 1;
+            if *open == 0 {
+                connections.remove(&self.scope);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn those_of_one_second_may_come_at_once_and_no_more() {
+        let peers = Rate::new(10);
+        let now = Nanos(5_000_000_000);
+        let waits: Vec<u64> =
+            (0..13).map(|_| peers.begins_at(now).since(now) / 1_000_000).collect();
+        assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 100, 200, 300]);
+        // A second later the three are through, and seven more may come.
+        let later = now + Duration::from_secs(1);
+        let waits: Vec<u64> =
+            (0..8).map(|_| peers.begins_at(later).since(later) / 1_000_000).collect();
+        assert_eq!(waits, [0, 0, 0, 0, 0, 0, 0, 100]);
+        let unbounded = Rate::new(i32::MAX as usize);
+        assert!((0..100_000).all(|_| unbounded.begins_at(now) == now));
+    }
+
+    #[test]
+    fn an_address_has_so_many_and_leaves_nothing_behind() {
+        let peers = ConnectionLimits::new(&Config::from_pairs([]).unwrap());
+        let address = Scope::Address([10, 0, 0, 1].into());
+        assert!(peers.connect(Scope::Listener(1), 0).is_none());
+        let (one, two) = (peers.connect(address, 2), peers.connect(address, 2));
+        assert!(one.is_some() && two.is_some() && peers.connect(address, 2).is_none());
+        assert!(peers.connect(Scope::Listener(0), 2).is_some());
+        drop(one);
+        assert!(peers.connect(address, 2).is_some());
+        drop(two);
+        assert!(peers.connections.lock().unwrap().is_empty());
+    }
+}

@@ -1,0 +1,129 @@
+//! Replicas that cannot go on from what they have: it is given up as a whole, and copied anew.
+//!
+//! Their disk was replaced, or what is on it is damaged; or their leader has lost more than they could cut off.
+
+use crate::observe::logging::{error, warning};
+use crate::replication::checkpoint;
+use crate::shard::shard::Shard;
+use metadata::image::MetadataImage;
+use model::{BrokerId, LeaderEpoch, TopicPartition};
+use runtime::{clock, timer};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::StorageError;
+use wire::metadata_records::MIGRATING;
+
+/// What could not be begun anew is tried again after this long.
+const AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// Looks for partitions that cannot be opened, and has those copied that others have, for ever.
+pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
+    loop {
+        let image = shard.image();
+        // What is on a disk that is away may come back with it.
+        if shard.node.dirs.iter().all(|dir| !dir.health.is_offline()) {
+            for refusal in shard.logs.refusals() {
+                let id = refusal.id;
+                if refusal.is_nowhere() && is_to_lead_empty(&image, id, shard.node.id()) {
+                    warning!(
+                        "partition {id}, whose disk is gone, begins empty: it was elected uncleanly"
+                    );
+                    try_to_renew(&shard, id).await;
+                } else if is_lost(&refusal.error) {
+                    renew_if_spared(&shard, id, "could not be opened").await;
+                }
+            }
+            for id in shard.membership.given_up.take() {
+                if shard.replica(id).is_none() {
+                    try_to_renew(&shard, id).await;
+                }
+            }
+        }
+        let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
+        let again_at = clock::now() + AGAIN_AFTER;
+        timer::before(Some(again_at), shard.membership.changed.until(is_new)).await;
+    }
+}
+
+/// Has a replica copied anew if its leader does not count on it. It must not be fetching: it might be about to be in sync.
+pub(crate) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
+    let Some(leader) = leader_with_all(shard, &shard.image(), id) else { return };
+    warning!("partition {id}, which {which}, is copied anew from broker {leader}");
+    try_to_renew(shard, id).await;
+}
+
+async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
+    if let Err(why) = renew(shard, id, None).await {
+        error!("partition {id} cannot be begun anew, trying again: {why}");
+    }
+}
+
+/// Whether nothing but a copy brings a partition back.
+fn is_lost(error: &StorageError) -> bool {
+    !error.is_passing() && !matches!(error, StorageError::Offline)
+}
+
+/// Whether somebody has had this broker elected for a partition that is in none of its directories.
+fn is_to_lead_empty(image: &MetadataImage, id: TopicPartition, me: BrokerId) -> bool {
+    let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+    placed.is_some_and(|one| {
+        one.leader == me && one.is_recovering && one.directory_on(me) == Some(MIGRATING)
+    })
+}
+
+/// Who leads a partition without counting on what this broker has of it.
+fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> Option<BrokerId> {
+    let placed = image.by_id.get(&id.topic_id)?.placed(id.partition.0)?;
+    let is_there = image.brokers.get(&placed.leader).is_some_and(|leader| !leader.is_fenced);
+    let me = shard.node.id();
+    if placed.eligible.contains(&me) {
+        warning!(
+            "partition {id} is damaged here, and this broker may be elected for it: it is copied anew once enough others \
+             are in sync, or after a restart of this one"
+        );
+        return None;
+    }
+    (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
+}
+
+/// Gives up what this node has of one of the shard's partitions, and begins it anew, empty. `wanted_in`: not once another
+/// epoch has begun, whose leader may count on it.
+///
+/// # Errors
+/// The disk's.
+pub(crate) async fn renew(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    wanted_in: Option<LeaderEpoch>,
+) -> Result<(), String> {
+    let owner = shard.id();
+    let body = move |first: Rc<Shard>| async move {
+        // Nobody else makes or removes partitions meanwhile.
+        let turn = first.catalogue().turns.take(());
+        turn.come().await;
+        let said = |error: StorageError| error.to_string();
+        let dropped = first.call(owner, move |shard| async move {
+            let image = shard.image();
+            let placed =
+                image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+            let is_over = placed.zip(wanted_in).is_some_and(|(now, then)| now.leader_epoch != then);
+            if is_over { Ok(false) } else { shard.drop_replica(id).await }
+        });
+        if !dropped.await.map_err(said)? {
+            return Ok(());
+        }
+        // What was committed of the old records says nothing of those that come.
+        if let Err(why) = checkpoint::note(&first).await {
+            // It is neither served nor refused now: nobody else would think of it.
+            let keep = move |shard: Rc<Shard>| async move {
+                shard.membership.given_up.borrow_mut().insert(id)
+            };
+            first.call(owner, keep).await;
+            return Err(why);
+        }
+        let made = first.call(owner, move |shard| async move { shard.make_replica(id).await });
+        made.await.map_err(said)
+    };
+    shard.call(0, body).await
+}

@@ -1,0 +1,120 @@
+//! What a copier has asked its source for. In a fetch session (KIP-227) the source remembers it, and only changes are sent.
+
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::replication::source::Source;
+use crate::shard::shard::Shard;
+use model::{LeaderEpoch, Offset, TopicName, TopicPartition};
+use partition::Position;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use wire::fetch::next_session_epoch;
+
+/// A partition to copy.
+pub(crate) struct Wanted {
+    pub(crate) id: TopicPartition,
+    pub(crate) topic: TopicName,
+    pub(crate) hosted: Rc<HostedPartition>,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
+}
+
+impl Wanted {
+    /// If that broker leads it, and this shard has a copy that can go on.
+    pub(crate) fn of(
+        shard: &Shard,
+        source: &Source,
+        broker: i32,
+        id: TopicPartition,
+    ) -> Option<Self> {
+        let topic = source.topics.get(&id.topic_id)?;
+        let led = topic.partitions.get(&id.partition.0).filter(|one| one.leader == broker)?;
+        let hosted = shard.replica(id)?;
+        let is_copy =
+            hosted.role() != Role::Leads && !hosted.log.is_offline() && !hosted.is_in_doubt();
+        let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
+        is_copy.then_some(Self { id, topic, hosted, leader_epoch })
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        let (id, leader_epoch, log) = (self.id, self.leader_epoch, &self.hosted.log);
+        let (start, end, latest_epoch) = (log.log_start(), log.log_end(), log.latest_epoch());
+        Position { id, leader_epoch, start, end, latest_epoch }
+    }
+
+    /// Where the records of an epoch, and of all before it, end.
+    pub(crate) fn end_of(&self, epoch: LeaderEpoch) -> Offset {
+        self.hosted.log.end_of_epoch(epoch).1
+    }
+
+    pub(crate) fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.id.partition)
+    }
+}
+
+pub(crate) struct Asked {
+    pub(crate) one: Wanted,
+    pub(crate) from: Offset,
+    /// The copy as it was then. What comes belongs right there, or nowhere.
+    pub(crate) at: Position,
+}
+
+/// What a request names.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) asked: Vec<Rc<Asked>>,
+    pub(crate) forgotten: Vec<TopicPartition>,
+}
+
+/// See the file's first line.
+#[derive(Default)]
+pub(crate) struct Session {
+    /// 0: the source has given none.
+    pub(crate) id: i32,
+    /// Of the next request; 0: it names everything, and asks for a new session.
+    pub(crate) epoch: i32,
+    pub(crate) asked: BTreeMap<TopicPartition, Rc<Asked>>,
+    /// Partitions that may not be any more as they were asked for.
+    pub(crate) touched: BTreeSet<TopicPartition>,
+    /// What it began with: who leads, changes of the shard's partitions, failed directories.
+    source: Rc<Source>,
+    of_shard: (u64, usize),
+}
+
+impl Session {
+    /// Whether the next request may name only what was touched; else nothing counts as asked for any more. A leader takes
+    /// what it remembers as said again by each request, so it must not outlast a copy that was cut, dropped or lost.
+    pub(crate) fn goes_on(&mut self, shard: &Shard, source: &Rc<Source>) -> bool {
+        let failed = shard.node.dirs.iter().filter(|dir| dir.health.is_offline()).count();
+        let of_shard = (shard.hosted_changes.get(), failed);
+        let goes_on =
+            self.epoch > 0 && Rc::ptr_eq(&self.source, source) && self.of_shard == of_shard;
+        if !goes_on {
+            *self = Self { id: self.id, source: Rc::clone(source), of_shard, ..Self::default() };
+        }
+        goes_on
+    }
+
+    /// Asks for a partition, unless the source knows that much.
+    pub(crate) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
+        let at = one.position();
+        if self.asked.get(&one.id).is_none_or(|before| (before.from, before.at) != (from, at)) {
+            let asked = Rc::new(Asked { one, from, at });
+            self.asked.insert(asked.one.id, Rc::clone(&asked));
+            changes.asked.push(asked);
+        }
+    }
+
+    pub(crate) fn forget(&mut self, id: TopicPartition, changes: &mut Changes) {
+        changes.forgotten.extend(self.asked.remove(&id).map(|_| id));
+    }
+
+    /// An answer came, which names this session.
+    pub(crate) fn on_answer(&mut self, id: i32) {
+        self.id = id;
+        self.epoch = if id == 0 { 0 } else { next_session_epoch(self.epoch) };
+    }
+
+    /// The source may remember something else than was asked.
+    pub(crate) fn begin_anew(&mut self) {
+        self.epoch = 0;
+    }
+}

@@ -1,0 +1,257 @@
+//! A shard's listeners, and the connections that they let in.
+
+use crate::api::dispatch::start as start_request;
+use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
+use crate::network::handoff::{ClientConnection, Moving, Places};
+use crate::network::memory::HeldResponse;
+use crate::network::open_files::ConnectionPlace;
+use crate::observe::logging::{warning, warning_of};
+use crate::server::connection;
+use crate::server::steering::wanted_by;
+use crate::shard::shard::{Message, Shard};
+use runtime::socket::{Listener, Socket};
+use runtime::{clock, spawn, timer};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::time::Duration;
+use transport::Stream;
+
+/// See the file's first line.
+pub(crate) struct Acceptor {
+    listeners: Vec<Listener>,
+    peers: RefCell<BTreeMap<u64, Peer>>,
+    /// The number of the next connection.
+    next: Cell<u64>,
+}
+
+struct Peer {
+    socket: Rc<Socket>,
+    /// How many receives had ended when it was last looked at.
+    receives: Cell<u64>,
+    /// The send that was under way then, what was not acknowledged, and for how many looks both stayed the same.
+    unread: Cell<(Option<u64>, i32, u64)>,
+    /// Its answers other than fetches that are made and not sent.
+    unsent: Rc<HeldResponse>,
+}
+
+/// Connections that were silent for so long, and up to twice that, give back the memory they receive in.
+const SILENT: Duration = Duration::from_secs(1);
+/// Memory that nobody needed for so many times `SILENT` goes back to the system. (Each second instead, a bulk load
+/// on a disk that stalls now and then had twice the page faults.)
+const TRIM_TURNS: u64 = 10;
+/// Who has not read an answer for so many times `SILENT` is let go when memory for answers is short.
+const UNREAD_TURNS: u64 = 5;
+
+impl Peer {
+    /// Whether the same answer has been on its way for long; to be asked once in `SILENT`.
+    fn does_not_read(&self) -> bool {
+        let send = self.socket.send_under_way();
+        // Who reads slowly takes long for a send, and acknowledges some of it meanwhile.
+        let left = send.map_or(0, |_| self.socket.unacknowledged_bytes());
+        let (before, left_before, looks) = self.unread.get();
+        let is_same = send.is_some() && (send, left) == (before, left_before);
+        let looks = if is_same { looks + 1 } else { 0 };
+        self.unread.set((send, left, looks));
+        looks >= UNREAD_TURNS
+    }
+}
+
+impl Acceptor {
+    pub(crate) fn new(listeners: Vec<Listener>) -> Rc<Self> {
+        Rc::new(Self { listeners, peers: RefCell::default(), next: Cell::default() })
+    }
+
+    /// Serves connections until the shard is stopped.
+    pub(crate) async fn serve(self: Rc<Self>, shard: &Rc<Shard>) {
+        spawn(Rc::clone(&self).rest_silent_for_ever(Rc::clone(shard)));
+        spawn(Rc::clone(&self).take_over_for_ever(Rc::clone(shard)));
+        for listener in 0..self.listeners.len() {
+            let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
+            spawn(async move { accept(&shard, &acceptor, listener).await });
+        }
+        shard.changed.until(|| shard.stopping.get().then_some(())).await;
+        self.stop();
+        // The thread ends when its shard was stopped and has answered.
+        shard.changed.until(|| shard.stopped.get().then_some(())).await;
+        timer::sleep(Duration::from_millis(1)).await;
+    }
+
+    pub(crate) fn stop(&self) {
+        self.listeners.iter().for_each(Listener::shutdown);
+        for peer in self.peers.borrow().values() {
+            peer.socket.shutdown();
+        }
+    }
+
+    /// Looks after a connection from now on; returns its number.
+    fn note(&self, shard: &Shard, socket: &Rc<Socket>) -> u64 {
+        let number = self.next.replace(self.next.get() + 1);
+        let peer = Peer {
+            unsent: Rc::new(shard.other_answer_memory.hold()),
+            socket: Rc::clone(socket),
+            receives: Cell::new(0),
+            unread: Cell::default(),
+        };
+        self.peers.borrow_mut().insert(number, peer);
+        number
+    }
+
+    /// Serves a connection that was noted, until it ends or another shard has it.
+    async fn attend(
+        &self,
+        shard: &Rc<Shard>,
+        number: u64,
+        stream: Stream,
+        visitor: ClientConnection,
+        places: Places,
+    ) {
+        let unsent = Rc::clone(&self.peers.borrow()[&number].unsent);
+        let leaves =
+            connection::serve(shard, &stream, visitor, unsent, (wanted_by, start_request)).await;
+        self.peers.borrow_mut().remove(&number);
+        let Some((to, visitor)) = leaves else { return stream.shutdown() };
+        let moving = Moving { stream: stream.pack(), visitor, places };
+        shard.mailbox.send(to, Message::Call(Box::new(|there| there.arrivals.push(moving))));
+    }
+
+    /// Serves the connections that other shards send.
+    async fn take_over_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
+        loop {
+            let Moving { stream, visitor, places } = shard.arrivals.next().await;
+            if shard.stopping.get() {
+                continue;
+            }
+            shard.request_counts().on_moved_here();
+            let stream = stream.unpack(&shard.receive_pool);
+            let number = self.note(&shard, stream.socket());
+            let (me, shard) = (Rc::clone(&self), Rc::clone(&shard));
+            spawn(async move { me.attend(&shard, number, stream, visitor, places).await });
+        }
+    }
+
+    async fn rest_silent_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
+        for turn in 1u64.. {
+            timer::sleep(SILENT).await;
+            if turn.is_multiple_of(TRIM_TURNS) {
+                shard.receive_pool.borrow_mut().trim();
+            }
+            let is_short = shard.other_answer_memory.take_was_short();
+            for peer in self.peers.borrow().values() {
+                let receives = peer.socket.receives();
+                if peer.receives.replace(receives) == receives {
+                    peer.socket.interrupt();
+                }
+                if peer.does_not_read() && is_short && peer.unsent.bytes() > 0 {
+                    let address = peer.socket.peer_address();
+                    warning_of!(
+                        address,
+                        "a connection is closed: it has not read its answer for {UNREAD_TURNS} s while others wait for \
+                         its memory"
+                    );
+                    peer.socket.shutdown();
+                }
+            }
+        }
+    }
+}
+
+/// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
+/// the listener's queue meanwhile, as in Kafka.
+async fn until_place(
+    shard: &Shard,
+    listener: usize,
+) -> Option<(ConnectionPlace, ConnectionPermit)> {
+    let (files, config) = (&shard.node.open_files, &shard.node.config);
+    let listener_max = config.listener_limits[listener].connections_max;
+    let mut told_at = None;
+    loop {
+        let limit = match shard.node.peers.connect(Scope::Listener(listener), listener_max) {
+            Some(of_listener) => match files.connect() {
+                Some(place) => return Some((place, of_listener)),
+                None => files.connections_max,
+            },
+            None => listener_max,
+        };
+        let now = clock::now();
+        if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
+            told_at = Some(now);
+            warning!(
+                "{limit} connections are open, as many as may be: others wait until one of them is closed; \
+                 max.connections and the limit of open files (`ulimit -n`) decide listener={}",
+                config.listeners[listener].name
+            );
+        }
+        if shard.stopping.get() {
+            return None;
+        }
+        timer::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
+    loop {
+        match acceptor.listeners[listener].accept().await {
+            Ok(socket) => {
+                let address = socket.peer_address();
+                let count = |ip| {
+                    let limit = address_limit(&shard.node.config, &shard.image(), ip);
+                    shard.node.peers.connect(Scope::Address(ip), limit)
+                };
+                let of_address = match address.map(|address| count(address.ip().to_canonical())) {
+                    Some(None) => {
+                        let ip = address.expect("looked at above").ip();
+                        warning_of!(
+                            address,
+                            "a connection from {ip} is closed: it has max.connections.per.ip"
+                        );
+                        continue;
+                    }
+                    Some(place) => place,
+                    // It is gone already.
+                    None => None,
+                };
+                let socket = Rc::new(socket);
+                let now = clock::now();
+                let begins_at = shard.node.peers.begins_at(listener, now);
+                if begins_at > now {
+                    timer::sleep_until(begins_at).await;
+                    if socket.has_hung_up() {
+                        continue;
+                    }
+                }
+                let number = acceptor.note(shard, &socket);
+                let places = (until_place(shard, listener).await, of_address);
+                let (shard, acceptor) = (Rc::clone(shard), Rc::clone(acceptor));
+                spawn(async move {
+                    let listener_security = &shard.node.config.listener_security[listener];
+                    match listener_security.open(socket, &shard.receive_pool).await {
+                        Ok((stream, login)) => {
+                            let visitor = ClientConnection {
+                                listener: listener as u16,
+                                login,
+                                unread: Vec::new(),
+                            };
+                            acceptor.attend(&shard, number, stream, visitor, places).await;
+                        }
+                        Err(why) => {
+                            let from = address.map_or("?".to_owned(), |at| at.to_string());
+                            if let Some(why) = why {
+                                warning_of!(address, "connection from {from} closed: {why}");
+                            }
+                            acceptor.peers.borrow_mut().remove(&number);
+                        }
+                    }
+                });
+            }
+            Err(_) if shard.stopping.get() => break,
+            Err(error) if error.kind() == ErrorKind::InvalidInput => break,
+            Err(error) => {
+                // Out of descriptors, most likely: others may close theirs.
+                warning_of!(None, "cannot accept a connection: {error}");
+                timer::sleep(Duration::from_millis(100)).await;
+            }
+        }
+    }
+}

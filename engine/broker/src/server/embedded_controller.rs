@@ -1,0 +1,123 @@
+//! The controller that runs in this process, on a thread of its own: it waits for no record, and no record for it.
+
+use crate::config::listeners::Endpoint;
+use crate::config::{Config, ControllerConfig};
+use crate::observe::logging::{info, line, warning_of};
+use crate::server::host_limits::CONTROLLER_THREAD;
+use crate::server::startup_checks::Owner;
+use metadata::security::SecurityMetadata;
+use quorum::{Handle, Settings};
+use runtime::socket::Listener;
+use runtime::threads::{RunningThread, Threads};
+use runtime::{random, timer};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Whether it goes on is looked at so often.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// See the file's first line.
+pub(crate) struct EmbeddedController {
+    handle: Arc<Handle>,
+    thread: RunningThread,
+}
+
+fn settings(
+    config: &Config,
+    here: &ControllerConfig,
+    at: Endpoint,
+    new_cluster_id: String,
+    owner: &Owner,
+) -> Settings {
+    Settings {
+        node_id: config.node_id.0,
+        is_broker: config.member.is_some(),
+        dir: here.dir.clone(),
+        listener: here.listener.name.clone(),
+        host: at.host,
+        port: at.port,
+        // Existing topics must never join a cluster that does not know them.
+        servers: if owner.brings { Vec::new() } else { here.servers.clone() },
+        ids: here.ids.clone(),
+        joins: here.joins,
+        new_cluster_id,
+        member_of: owner.member_of.clone(),
+        brings: owner.brings,
+        election_timeout_ms: here.election_timeout_ms,
+        fetch_timeout_ms: here.fetch_timeout_ms,
+        snapshot_after_bytes: here.snapshot_after_bytes,
+        connections_max: here.connections_max,
+        listener_security: here.listener_security.clone(),
+        to_controllers: Arc::clone(&here.to_controllers),
+        guard: config.guard.clone(),
+        initial_users: match owner.has_initial_users {
+            true => SecurityMetadata::default(),
+            false => config.initial_users.clone(),
+        },
+        listener_users: here.listener_users.clone(),
+        deletes_topics: config.deletes_topics,
+        defaults: quorum::Defaults {
+            partitions: config.num_partitions,
+            replication_factor: here.replication_factor,
+            on_broker: config.set.clone(),
+            session_ms: here.session_ms,
+            balance_every_ms: here.balance_every_ms,
+        },
+        tell: Arc::new(|is_warning, text| line(if is_warning { "WARN" } else { "INFO" }, text)),
+        complain: |text| warning_of!(None, "{text}"),
+    }
+}
+
+impl EmbeddedController {
+    /// Starts it. Others are told that it is at `at`.
+    ///
+    /// # Errors
+    /// There is no room for a thread.
+    pub(crate) fn start(
+        config: &Config,
+        listener: Listener,
+        at: Endpoint,
+        new_cluster_id: String,
+        owner: &Owner,
+        threads: &mut Threads,
+    ) -> Result<Self, String> {
+        let here = config.controller.as_ref().expect("only started where it is set");
+        let settings = settings(config, here, at, new_cluster_id, owner);
+        let handle = Arc::new(Handle::default());
+        let its = Arc::clone(&handle);
+        let run = move || quorum::run(settings, listener, its);
+        let thread = threads.start(CONTROLLER_THREAD, None, run);
+        let thread = thread.map_err(|error| error.to_string())?;
+        Ok(Self { handle, thread })
+    }
+
+    pub(crate) fn handle(&self) -> Arc<Handle> {
+        Arc::clone(&self.handle)
+    }
+
+    /// Has it hand over what it leads, and waits for its end.
+    pub(crate) async fn stop(self) {
+        self.handle.stop.store(true, Ordering::Relaxed);
+        self.thread.join().await;
+        info!("the controller has stopped");
+    }
+}
+
+/// Waits until a controller cannot go on, and says why.
+pub(crate) async fn until_failed(handle: &Handle) -> String {
+    loop {
+        if let Some(why) = handle.failure.get() {
+            return format!("the controller ended: {why}");
+        }
+        timer::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// An id for a cluster that nobody has.
+pub(crate) fn fresh_cluster_id() -> String {
+    let mut bytes = [0; 16];
+    bytes[..8].copy_from_slice(&random::seed().to_be_bytes());
+    bytes[8..].copy_from_slice(&random::seed().to_be_bytes());
+    model::TopicId::from_random(bytes).to_string()
+}

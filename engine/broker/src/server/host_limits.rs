@@ -1,0 +1,189 @@
+//! Takes what the broker needs from the machine or container: an I/O back end, threads and memory.
+//!
+//! Everything that can refuse a start is checked here, before any log directory is changed.
+
+use crate::config::{Config, TailShared};
+use crate::network::open_files::LIMIT_IS_LOW;
+use crate::observe::logging::{self, info, warning};
+use crate::server::sizing::{self, Fitted, Host};
+use runtime::io_backend::{self, IoChoice};
+use runtime::threads::Threads;
+use runtime::volume::{self, Volume};
+use runtime::{Runtime, RuntimeError, process, thread};
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Where a machine has memory that outlives processes.
+const MEMORY_DIR: &str = "/dev/shm";
+/// Below this limit, the broker spends some CPU time to return freed memory at once.
+const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
+pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
+
+/// The name of the thread of a shard. Shard 0 runs on the main thread.
+pub(crate) fn shard_thread(shard: usize) -> String {
+    format!("weir-shard-{shard}")
+}
+
+/// What a broker has of the machine it runs on, and of whoever runs it.
+pub struct HostResources {
+    /// Threads that serve.
+    pub shards: usize,
+    /// Files that may be open.
+    pub open_files: u64,
+    /// The processors that threads are pinned to; none: they are not pinned.
+    pub cpus: Vec<usize>,
+    /// The threads of the other shards and of the controller, if they were started in advance.
+    pub threads: Threads,
+    /// A directory in memory that outlives the process.
+    pub memory_dir: Option<PathBuf>,
+    /// Called, on any thread, when no data directory is left: the broker is to end at once.
+    pub on_no_directory: Arc<dyn Fn() + Send + Sync>,
+}
+
+impl HostResources {
+    /// Fits `config` to this machine, starts all threads, and returns the main thread's runtime.
+    ///
+    /// # Errors
+    /// One line with the cause and the remedy. Nothing has been logged or changed on disk.
+    pub(crate) fn of_this_machine(config: &mut Config) -> Result<(Self, Runtime), String> {
+        let open_files = process::raise_open_files();
+        let is_broker = config.controller.is_none() || config.member.is_some();
+        if !is_broker {
+            config.shards = 1;
+        }
+        let host = host_of(config)?;
+        let Fitted { shards, pins_threads, warnings } = sizing::fit(config, &host)?;
+        if host.memory_bytes < SCARCE_MEMORY_BYTES {
+            process::return_freed_memory();
+        }
+        let mut names: Vec<String> = (1..shards).map(shard_thread).collect();
+        names.extend(config.controller.as_ref().map(|_| CONTROLLER_THREAD.to_owned()));
+        io_backend::choose(config.io);
+        let reserved = Threads::reserve(&names);
+        let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;
+        logging::start()?;
+        thread::on_shortage(warn_of_thread_limit);
+        if let Some(denial) = io_backend::fallback() {
+            info!(
+                "Using the epoll I/O back end, because {denial}. To use io_uring, {}.",
+                denial.remedy()
+            );
+        }
+        config.warnings.iter().for_each(|text| warning!("{text}"));
+        if open_files < LIMIT_IS_LOW {
+            warning!(
+                "only {open_files} files may be open, half of them logs: with more partitions than that files are \
+             opened and closed for each write; raise the limit with `ulimit -n 65536` (systemd: LimitNOFILE)"
+            );
+        }
+        if is_broker {
+            log_sizes(config, &host, &warnings);
+        }
+        let end = || {
+            logging::flush();
+            std::process::exit(1);
+        };
+        let cpus = if pins_threads { thread::cpus() } else { Vec::new() };
+        let (memory_dir, on_no_directory) = (memory_dir(&config.tail_shared), Arc::new(end));
+        Ok((Self { shards, open_files, cpus, threads, memory_dir, on_no_directory }, runtime))
+    }
+}
+
+fn host_of(config: &Config) -> Result<Host, String> {
+    let cpus = thread::cpus().len();
+    let limits = [thread::memory_limit(), thread::machine_memory()];
+    Ok(Host {
+        cpus,
+        cpu_quota: thread::cpu_quota(),
+        shares_all_cpus: process::is_contained()
+            && thread::online_cpus().is_none_or(|all| all == cpus),
+        memory_bytes: limits.into_iter().flatten().min().unwrap_or(usize::MAX),
+        volumes: volumes_of(config)?,
+    })
+}
+
+/// The size of each volume and the number of log directories on it.
+///
+/// # Errors
+/// This user may not write to one of the directories, or all of them are read-only. One read-only
+/// directory among others is a failed disk, which the broker takes offline.
+fn volumes_of(config: &Config) -> Result<Vec<(u64, usize)>, String> {
+    let is_broker = config.controller.is_none() || config.member.is_some();
+    let log_dirs = config.data_dirs.iter().filter(|_| is_broker).map(|dir| (dir, true));
+    let metadata_dir = config.controller.as_ref().map(|here| (&here.dir, false));
+    let (mut volumes, mut read_only) = (BTreeMap::new(), 0);
+    for (dir, is_log_dir) in log_dirs.chain(metadata_dir) {
+        let Some(Volume { existing, device, total_bytes, writable }) = Volume::of(dir) else {
+            continue;
+        };
+        let (dir, existing) = (dir.display(), existing.display());
+        let setting = if is_log_dir { "--log.dirs" } else { "--metadata.log.dir" };
+        match writable.map_err(|error| (error.kind(), error)) {
+            Err((ErrorKind::PermissionDenied, error)) => {
+                let user = volume::user_id();
+                return Err(format!(
+                    "{dir}: cannot be written by user {user}: {error}; run `chown {user} {existing}` \
+                     and make it writable, or choose another {setting}"
+                ));
+            }
+            Err((ErrorKind::ReadOnlyFilesystem, _)) if is_log_dir => {
+                read_only += 1;
+                if read_only == config.data_dirs.len() {
+                    return Err(format!(
+                        "{dir}: cannot be written, because its file system is read-only; mount a \
+                         writable volume there, or choose another {setting}"
+                    ));
+                }
+            }
+            _ if is_log_dir => volumes.entry(device).or_insert((total_bytes, 0)).1 += 1,
+            _ => {}
+        }
+    }
+    Ok(volumes.into_values().collect())
+}
+
+fn explain(error: &RuntimeError, choice: IoChoice, shards: usize) -> String {
+    match error {
+        RuntimeError::UringDenied(_) => {
+            format!("weir.io={}, but {error}, or set weir.io=auto to use epoll", choice.name())
+        }
+        _ if shards > 1 => format!("{error}, or lower weir.shards from {shards}"),
+        _ => error.to_string(),
+    }
+}
+
+fn warn_of_thread_limit() {
+    warning!(
+        "A worker thread for file I/O could not be started. No data is at risk, but a slow disk \
+         now delays other requests; {}.",
+        thread::THREAD_LIMIT_REMEDY
+    );
+}
+
+fn log_sizes(config: &Config, host: &Host, warnings: &[String]) {
+    let derived: Vec<String> =
+        config.derived.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    if !derived.is_empty() {
+        let (memory_mib, derived) = (host.memory_bytes >> 20, derived.join(" "));
+        info!("Sized the broker for its volumes and {memory_mib} MiB of memory. {derived}");
+    }
+    warnings.iter().for_each(|text| warning!("{text}"));
+}
+
+fn memory_dir(setting: &TailShared) -> Option<PathBuf> {
+    match setting {
+        TailShared::In(dir) => Some(dir.clone()),
+        // A container's memory may end with its first process, which we may be.
+        TailShared::Auto if !process::is_contained() => Some(PathBuf::from(MEMORY_DIR)),
+        TailShared::Auto => {
+            info!(
+                "acks=1 waits for the disk's writes: in a container {MEMORY_DIR} may end with the broker; name a tmpfs that \
+                 outlives it in weir.tail.shared"
+            );
+            None
+        }
+        TailShared::Nowhere => None,
+    }
+}

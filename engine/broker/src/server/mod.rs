@@ -1,0 +1,19 @@
+//! The top layer: startup, listeners, connections and shutdown.
+
+mod acceptor;
+mod cluster_conversion;
+mod connection;
+mod embedded_controller;
+mod group_metrics;
+mod host_limits;
+mod lifecycle;
+pub(crate) mod log_cleaner;
+mod lost_tail;
+mod metrics_server;
+mod run;
+mod sizing;
+mod startup_checks;
+mod steering;
+
+pub use host_limits::HostResources;
+pub use run::{Happens, Ready, run, serve};

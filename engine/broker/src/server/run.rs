@@ -1,0 +1,789 @@
+//! From settings to serving shards, and back down.
+
+use crate::api::mail;
+use crate::cluster::member::Member;
+use crate::config::Config;
+use crate::config::listeners::{Endpoint, ListenerSetting};
+use crate::coordinators::migration;
+use crate::coordinators::registry::{self, COORDINATORS};
+use crate::fetch::throttle::Throttles;
+use crate::metadata::initial_users::create_initial_users;
+use crate::network::connection_limits::ConnectionLimits;
+use crate::network::open_files::{self, OpenFiles};
+use crate::observe::cluster_counts::ClusterCounts;
+use crate::observe::dead_letter_counts::DeadLetterCounts;
+use crate::observe::logging::{info, warning};
+use crate::observe::request_counts::RequestCounts;
+use crate::observe::shadow_counts::ShadowCounts;
+use crate::observe::stages::StageTimes;
+use crate::replication::checkpoint;
+use crate::server::acceptor::Acceptor;
+use crate::server::cluster_conversion;
+use crate::server::embedded_controller::{self, EmbeddedController};
+use crate::server::host_limits::HostResources;
+use crate::server::host_limits::shard_thread;
+use crate::server::lifecycle;
+use crate::server::log_cleaner;
+use crate::server::lost_tail;
+use crate::server::metrics_server;
+use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
+use crate::shadow;
+use crate::shard::advertised_brokers::advertised_id;
+use crate::shard::node::{Node, ServedListener};
+use crate::shard::producer_ids::ProducerIdAuthority;
+use crate::shard::shard::{Message, Shard};
+use metadata::image::MetadataImage;
+use model::TopicId;
+use runtime::left_memory::Run;
+use runtime::mailbox::{MeshSeat, mesh};
+use runtime::process::{self, StopSignals};
+use runtime::socket::Listener;
+use runtime::threads::Threads;
+use runtime::{clock, io_backend, spawn, thread, timer};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use storage::directory::catalog::Catalog;
+use storage::directory::data_dir::DataDir;
+use storage::directory::data_dirs::{Place, Recovery, find_within};
+use storage::directory::high_watermarks;
+use storage::directory::log_manager::{JournalStep, SharedDir, StepOutcome};
+use storage::directory::reserve::Reserve;
+use storage::directory::topic_changes::CatalogStore;
+use storage::{Health, LeftTails, StorageError};
+
+/// A journal that could not begin for want of space is tried again so much later.
+const JOURNAL_RETRY: Duration = Duration::from_secs(5);
+
+/// A port that is taken is tried again for so long.
+const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
+
+/// Is told the address of each listener once clients may connect, and where Prometheus may.
+pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
+
+/// Something that happens once. What a broker is given and gives back has no type parameters, so that its code is
+/// generated here, and not again in each program that runs one.
+pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// Serves until SIGINT or SIGTERM.
+///
+/// # Errors
+/// Why it could not start, and what to do; one line.
+pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
+    let signals = StopSignals::listen().map_err(|error| format!("signals: {error}"))?;
+    // Only then: a thread that began before would be ended by them.
+    let (means, runtime) = HostResources::of_this_machine(&mut config)?;
+    let served = serve(config, means, Box::pin(signals.wait()), ready);
+    runtime.block_on(served).expect("only the twin stops")
+}
+
+/// Serves on the calling thread, which has a runtime, and on others, until `stop` happens. Fails as `run` does.
+#[must_use]
+pub fn serve<'a>(
+    config: Config,
+    means: HostResources,
+    stop: Happens<'a, ()>,
+    ready: Ready<'a>,
+) -> Happens<'a, Result<(), String>> {
+    Box::pin(serve_until(config, means, stop, ready))
+}
+
+async fn serve_until(
+    mut config: Config,
+    mut means: HostResources,
+    stop: Happens<'_, ()>,
+    ready: Ready<'_>,
+) -> Result<(), String> {
+    if let Some(here) = &mut config.controller {
+        // log.dirs may be in another order than when it was made.
+        if config.set.get("metadata.log.dir").is_none_or(|dir| dir.is_empty())
+            && let Some(dir) = config.data_dirs.iter().find(|dir| quorum::has_log_in(dir))
+        {
+            here.dir.clone_from(dir);
+        }
+        here.connections_max = open_files::of_controller(means.open_files);
+        means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
+    }
+    if config.controller.is_some() && config.member.is_none() {
+        return serve_controller(&config, &mut means.threads, stop, ready).await;
+    }
+    let mut started = start(config, &mut means).await?;
+    let beside = started.beside.take();
+    let served = serve_started(started, means, stop, ready).await;
+    if let Some(beside) = beside {
+        // Its brokers had to tell it that they go.
+        beside.stop().await;
+    }
+    served
+}
+
+/// Serves as a controller alone.
+async fn serve_controller(
+    config: &Config,
+    threads: &mut Threads,
+    stop: Happens<'_, ()>,
+    ready: Ready<'_>,
+) -> Result<(), String> {
+    let (listener, at) = bind_controller(config).await?.expect("it is one");
+    let address = listener.local_address().map_err(|error| error.to_string())?;
+    let cluster_id = embedded_controller::fresh_cluster_id();
+    let beside =
+        EmbeddedController::start(config, listener, at, cluster_id, &Owner::default(), threads)?;
+    info!(
+        "controller {} listens on {address}, io={}",
+        config.node_id,
+        io_backend::selected().name()
+    );
+    ready(&[address], None);
+    let handle = beside.handle();
+    let failed = async { Err(embedded_controller::until_failed(&handle).await) };
+    let stopped = async {
+        stop.await;
+        Ok(())
+    };
+    let ended = runtime::race(failed, stopped).await;
+    beside.stop().await;
+    ended
+}
+
+/// Where the controller of this process listens, and what others are told.
+async fn bind_controller(config: &Config) -> Result<Option<(Listener, Endpoint)>, String> {
+    let Some(here) = &config.controller else { return Ok(None) };
+    let listener = bind_alone(here.listener.address, "listeners").await?;
+    let address = listener.local_address().map_err(|error| error.to_string())?;
+    let told = served_at(&here.listener, &[address]).advertised.remove(0);
+    Ok(Some((listener, told)))
+}
+
+/// Starts it, and has this broker ask it, too: the others may not be where they were.
+fn start_controller(
+    config: &mut Config,
+    bound: Option<(Listener, Endpoint)>,
+    own_cluster_id: &str,
+    owner: &Owner,
+    threads: &mut Threads,
+) -> Result<Option<EmbeddedController>, String> {
+    let Some((listener, at)) = bound else { return Ok(None) };
+    if let Some(member) = &mut config.member {
+        let others = std::mem::take(&mut member.controllers);
+        let others =
+            others.split(',').filter(|other| !other.is_empty() && **other != at.to_string());
+        member.controllers = others.chain([&*at.to_string()]).collect::<Vec<_>>().join(",");
+    }
+    EmbeddedController::start(config, listener, at, own_cluster_id.to_owned(), owner, threads)
+        .map(Some)
+}
+
+async fn serve_started(
+    mut started: Started,
+    mut means: HostResources,
+    stop: Happens<'_, ()>,
+    ready: Ready<'_>,
+) -> Result<(), String> {
+    let mut seats = mesh::<Message>(means.shards);
+    let image = started.node.first_image(&started.catalog)?;
+    let mut threads = Vec::new();
+    for shard in (1..means.shards).rev() {
+        let seat = seats.pop().expect("one seat a shard");
+        let listeners = started.listeners.pop().expect("each shard has its own");
+        let (node, image) = (Arc::clone(&started.node), Arc::clone(&image));
+        let recovery = Arc::clone(&started.recovery);
+        let cpu = means.cpus.get(shard % means.cpus.len().max(1)).copied();
+        let follow = move || follow(node, seat, image, recovery, listeners);
+        let thread = means.threads.start(&shard_thread(shard), cpu, follow);
+        threads.push(thread.map_err(|error| error.to_string())?);
+    }
+    let seat = seats.pop().expect("shard 0 has a seat");
+    if let Some(cpu) = means.cpus.first() {
+        thread::pin_current(*cpu);
+    }
+    let (clean, dirs) = lead(started, seat, image, stop, ready).await?;
+    for thread in threads {
+        thread.join().await;
+    }
+    if clean {
+        for dir in dirs {
+            dir.close_clean().await.map_err(|error| error.to_string())?;
+        }
+        info!("stopped cleanly");
+    } else {
+        warning!("stopped, not cleanly; the next start recovers from the journal");
+    }
+    Ok(())
+}
+
+/// What a shard other than the first does from its beginning to its end.
+async fn follow(
+    node: Arc<Node>,
+    seat: MeshSeat<Message>,
+    image: Arc<MetadataImage>,
+    recovery: Arc<Recovery>,
+    listeners: Vec<Listener>,
+) {
+    let shard = begin(node, seat, &recovery);
+    shard.open_all(image, &recovery).await;
+    drop(recovery);
+    let acceptor = Acceptor::new(listeners);
+    shard.ready.set(true);
+    shard.changed.notify();
+    // A member may be stopped before it has joined its cluster.
+    shard.changed.until(|| (shard.begun.get() || shard.stopping.get()).then_some(())).await;
+    acceptor.serve(&shard).await;
+}
+
+fn addresses_of(listeners: &[Listener]) -> Result<Vec<SocketAddr>, String> {
+    let local = listeners.iter().map(Listener::local_address);
+    local.collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
+
+/// What shard 0 does: it leads the start of all, and their end. Whether all of them ended cleanly.
+async fn lead(
+    started: Started,
+    seat: MeshSeat<Message>,
+    image: Arc<MetadataImage>,
+    mut stop_asked: Happens<'_, ()>,
+    ready: Ready<'_>,
+) -> Result<(bool, Vec<DataDir>), String> {
+    let Started {
+        node, mut dirs, catalog, store, mut listeners, metrics, recovery, brings, ..
+    } = started;
+    let listeners = listeners.pop().expect("shard 0 has its own");
+    let addresses = addresses_of(&listeners)?;
+    let shard = begin(Arc::clone(&node), seat, &recovery);
+    let shards = shard.mailbox.shards();
+    shard.keep_catalogue(store);
+    open_partitions(&shard, image, &catalog, &recovery).await;
+    // Every partition has what the journals owed it: they begin anew, on every shard.
+    let mut begun = begin_journals(&shard, &mut dirs, &recovery).await;
+    let mut recovery = Some(recovery).filter(|_| !begun);
+    shard.logs.sweep();
+    let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
+        Ok(()) => join(&shard, brings.then_some(&catalog), &mut stop_asked).await,
+        Err(why) => Err(Some(why)),
+    };
+    let member = match joined {
+        Ok(member) => member,
+        Err(why) => return end(&shard, dirs).await.and_then(|ended| why.map_or(Ok(ended), Err)),
+    };
+    for to in 0..shards {
+        shard.call(to, |shard| async move { look_after(&shard) }).await;
+    }
+    take_reserves(&shard).await;
+    create_initial_users(&shard).await;
+    let acceptor = Acceptor::new(listeners);
+    spawn({
+        let (shard, acceptor) = (Rc::clone(&shard), Rc::clone(&acceptor));
+        async move { acceptor.serve(&shard).await }
+    });
+    if !may_serve(&shard, member.as_deref(), &mut stop_asked).await? {
+        acceptor.stop();
+        return end(&shard, dirs).await;
+    }
+    tell_serving(&node, &addresses, shards);
+    let mut metrics_at = None;
+    if let Some(metrics) = metrics {
+        metrics_at = metrics.local_address().ok();
+        spawn(metrics_server::serve(Rc::clone(&shard), metrics));
+    }
+    ready(&addresses, metrics_at);
+    let failure = loop {
+        let retry_at = (!begun).then(|| clock::now() + JOURNAL_RETRY);
+        let over = until_over(member.as_deref(), &mut stop_asked);
+        if let Some(why) = timer::before(retry_at, over).await {
+            break why;
+        }
+        let found = recovery.as_ref().expect("kept until every journal is begun");
+        begun = begin_journals(&shard, &mut dirs, found).await;
+        recovery = recovery.filter(|_| !begun);
+    };
+    info!("stopping");
+    if let Some(member) = member.filter(|_| failure.is_none() && node.config.controlled_shutdown) {
+        lifecycle::leave(&member).await;
+    }
+    acceptor.stop();
+    let ended = end(&shard, dirs).await?;
+    failure.map_or(Ok(ended), Err)
+}
+
+/// Waits until every shard has opened and recovered its partitions.
+async fn open_partitions(
+    shard: &Rc<Shard>,
+    image: Arc<MetadataImage>,
+    catalog: &Catalog,
+    recovery: &Recovery,
+) {
+    shard.open_all(image, recovery).await;
+    for to in 1..shard.mailbox.shards() {
+        shard.call(to, |shard| async move { until_ready(&shard).await }).await;
+    }
+    if !shard.node.is_member() {
+        agree_on_epoch(shard, catalog).await;
+    }
+    lost_tail::report(shard, catalog, &recovery.left).await;
+    forget_left(shard, recovery).await;
+}
+
+async fn take_reserves(shard: &Shard) {
+    for home in shard.homes().iter().filter(|home| !home.health().is_offline()) {
+        if let Err(error) = home.reserve().take().await {
+            warning!("no space is kept back for deletions on a full disk: {error}");
+        }
+    }
+}
+
+/// Waits until a member of a cluster may lead; false: it was asked to stop before.
+async fn may_serve(
+    shard: &Shard,
+    member: Option<&Member>,
+    stop_asked: &mut Happens<'_, ()>,
+) -> Result<bool, String> {
+    let Some(member) = member else { return Ok(true) };
+    let served = async { lifecycle::until_unfenced(shard, member).await.map(|()| true) };
+    let stopped = async {
+        stop_asked.await;
+        Ok(false)
+    };
+    runtime::race(served, stopped).await
+}
+
+/// Waits until the broker is asked to stop, or its cluster has no place for it any more: then it says why.
+async fn until_over(member: Option<&Member>, stop_asked: &mut Happens<'_, ()>) -> Option<String> {
+    let failed = async {
+        match member {
+            Some(member) => Some(member.until_failed().await),
+            None => std::future::pending().await,
+        }
+    };
+    let stopped = async {
+        stop_asked.await;
+        None
+    };
+    runtime::race(failed, stopped).await
+}
+
+/// Joins the cluster, if this node is to be a member of one. The error is why it ends before it has begun: `None` if it
+/// was asked to. It `brings` topics into one that begins with it.
+async fn join(
+    shard: &Rc<Shard>,
+    brings: Option<&Catalog>,
+    stop_asked: &mut Happens<'_, ()>,
+) -> Result<Option<Rc<Member>>, Option<String>> {
+    if !shard.node.is_member() {
+        return Ok(None);
+    }
+    if let (Some(handle), Some(catalog)) = (&shard.node.controller, brings) {
+        handle.bring(cluster_conversion::records_of(shard, catalog).await);
+    }
+    let joined = async { lifecycle::join(shard).await.map(Some).map_err(Some) };
+    let stopped = async {
+        stop_asked.await;
+        Err(None)
+    };
+    runtime::race(joined, stopped).await
+}
+
+/// Ends all shards. Whether everything is on the disks then.
+async fn end(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir>), String> {
+    let mut clean = true;
+    if shard.node.is_member()
+        && let Err(why) = checkpoint::note(shard).await
+    {
+        warning!("{why}");
+    }
+    for to in 1..shard.mailbox.shards() {
+        clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
+    }
+    clean &= stop(shard).await;
+    if clean && shard.node.is_member() {
+        crate::cluster::registration::note_clean_stop(shard).await?;
+    }
+    Ok((clean, dirs))
+}
+
+/// Has all partitions led in one epoch, which clients are told. It is that of this start, unless a log has a later one:
+/// of a leader elsewhere that it was copied from, or because the superblocks are from a backup.
+async fn agree_on_epoch(shard: &Rc<Shard>, catalog: &Catalog) {
+    let (node, shards) = (&shard.node, shard.mailbox.shards());
+    let mut epoch = node.leader_epoch();
+    for to in 0..shards {
+        epoch = epoch.max(shard.call(to, |shard| async move { shard.latest_epoch() }).await);
+    }
+    if epoch == node.leader_epoch() || node.is_shadow() {
+        return;
+    }
+    node.raise_leader_epoch(epoch);
+    let image = node.first_image(catalog).expect("the start has read it before");
+    for to in 0..shards {
+        let image = Arc::clone(&image);
+        shard.call(to, move |shard| async move { shard.lead_since(epoch, image) }).await;
+    }
+}
+
+/// What the last process had only in memory is in the segments now, durably: it must not come back behind what will
+/// be deleted or cut from here on.
+async fn forget_left(shard: &Rc<Shard>, recovery: &Recovery) {
+    let mut needed = Vec::new();
+    for to in 0..shard.mailbox.shards() {
+        let refused = |shard: Rc<Shard>| async move { shard.logs.refusals() };
+        needed.extend(shard.call(to, refused).await.into_iter().map(|refusal| refusal.id));
+    }
+    let is_offline = |id| match recovery.places.get(&id) {
+        Some(Place::In(number)) => shard.node.dirs[*number].health.is_offline(),
+        _ => true,
+    };
+    let forgotten = recovery.left.forget_all_but(|id| needed.contains(&id) || is_offline(id));
+    if let Err(error) = forgotten {
+        warning!("memory that the last process left is not given back: {error}");
+    }
+}
+
+fn tell_serving(node: &Node, addresses: &[SocketAddr], shards: usize) {
+    let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+    let dirs: Vec<String> = node.dirs.iter().map(|dir| dir.path.display().to_string()).collect();
+    info!(
+        "weir {} serves {} from {} with {shards} shards, leader epoch {}, io={}",
+        env!("CARGO_PKG_VERSION"),
+        addresses.join(", "),
+        dirs.join(", "),
+        node.epoch,
+        io_backend::selected().name()
+    );
+}
+
+struct Started {
+    node: Arc<Node>,
+    dirs: Vec<DataDir>,
+    catalog: Catalog,
+    store: CatalogStore,
+    /// Of each shard, in the order of `Node::listeners`.
+    listeners: Vec<Vec<Listener>>,
+    metrics: Option<Listener>,
+    recovery: Arc<Recovery>,
+    beside: Option<EmbeddedController>,
+    /// It has topics that its cluster begins with.
+    brings: bool,
+}
+
+/// What a directory's first failure leads to: it is not used again before the next start, and the broker ends with
+/// the last one.
+fn on_directory_failed(
+    path: PathBuf,
+    left: Arc<AtomicUsize>,
+    on_none_left: Arc<dyn Fn() + Send + Sync>,
+) -> impl Fn(&StorageError) + Send + Sync {
+    move |failure: &StorageError| {
+        crate::observe::logging::error!(
+            "{}: the directory is offline: {failure}; its partitions are refused until the disk is \
+             mended and the broker restarted",
+            path.display()
+        );
+        if left.fetch_sub(1, Ordering::SeqCst) == 1 {
+            crate::observe::logging::error!("no data directory is left: stopping");
+            on_none_left();
+        }
+    }
+}
+
+/// Begins the journals of all shards. Where there is no space for one, it is tried again later.
+async fn begin_journals(shard: &Rc<Shard>, dirs: &mut [DataDir], recovery: &Recovery) -> bool {
+    let shards = shard.mailbox.shards();
+    let on_shard = async |to, step: JournalStep| {
+        let body =
+            move |shard: Rc<Shard>| async move { shard.logs.step(&step, &shard.all_logs()).await };
+        shard.call(to, body).await
+    };
+    let on_failure =
+        |number: usize, error: &StorageError| shard.node.dirs[number].health.set_offline(error);
+    let states =
+        storage::directory::log_manager::begin_journals(dirs, shards, on_shard, on_failure).await;
+    for (number, state) in states.iter().enumerate() {
+        if let Some(error) = &state.waits {
+            warning!("{error}; until there is room for the journal every partition syncs alone");
+        }
+        if state.done && !state.keeps_old {
+            remove_stale_journals(shard, number, recovery).await;
+        }
+    }
+    let is_over = |(number, state): (usize, &StepOutcome)| {
+        state.done || shard.node.dirs[number].health.is_offline()
+    };
+    states.iter().enumerate().all(is_over)
+}
+
+/// Removes journals that this start does not use, of a directory through with the start.
+async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Recovery) {
+    let has_journals = shard.node.config.journal_bytes > 0;
+    let shards = if has_journals { shard.mailbox.shards() } else { 0 };
+    let dir = &shard.node.dirs[number];
+    let replay = &recovery.replays[number];
+    if !dir.health.is_offline()
+        && let Err(error) =
+            storage::directory::log_manager::remove_stale_journals(&dir.path, replay, shards).await
+    {
+        warning!("journals that are not needed any more are not removed: {error}");
+    }
+}
+
+/// Listens there, or says why it cannot.
+fn bind(address: SocketAddr, setting: &str, reuse_port: bool) -> Result<Listener, String> {
+    Listener::bind(address, reuse_port).map_err(|error| {
+        let do_what = match error.kind() {
+            ErrorKind::AddrInUse => "stop what listens there, or choose another port",
+            ErrorKind::AddrNotAvailable => {
+                "this machine has no such address: choose one that it has"
+            }
+            ErrorKind::PermissionDenied => {
+                "this user may not listen there: choose a port from 1024 on"
+            }
+            _ => "choose another address",
+        };
+        format!("cannot listen on {address}: {error}; {do_what} ({setting})")
+    })
+}
+
+/// As `bind`, of a port that nobody else has. The kernel takes a moment to close what a killed program had open.
+async fn bind_alone(address: SocketAddr, setting: &str) -> Result<Listener, String> {
+    let until = clock::now() + PORT_WAITS_MAX;
+    loop {
+        let bound = bind(address, setting, false);
+        if bound.is_ok() || clock::now() >= until {
+            return bound;
+        }
+        timer::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// How many brokers clients are told of.
+fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
+    let told_as = if config.shards_as_brokers { shards } else { 1 };
+    let last_id = advertised_id(config.node_id, told_as - 1);
+    last_id.map(|_| told_as).ok_or_else(|| {
+        format!(
+            "node.id={} leaves no ids for {told_as} shards as brokers: choose a smaller one",
+            config.node_id
+        )
+    })
+}
+
+/// Where the shards listen that are told as brokers, each alone there: the first where the setting says, the others on
+/// the ports behind it.
+async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Listener>, String> {
+    let mut own = Vec::new();
+    for shard in 0..shards {
+        let mut address = setting.address;
+        if address.port() > 0 {
+            let port =
+                u16::try_from(shard).ok().and_then(|shard| address.port().checked_add(shard));
+            let port = port.ok_or_else(|| {
+                format!("listeners: there are no {shards} ports from {address} on (weir.shards.as.brokers)")
+            })?;
+            address.set_port(port);
+        }
+        let setting = if shard == 0 { "listeners" } else { "weir.shards.as.brokers" };
+        own.push(bind_alone(address, setting).await?);
+    }
+    Ok(own)
+}
+
+/// A listener, and what its clients are told: `ports` has one for each broker that they are told of.
+fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener {
+    let address = ports[0];
+    let own = Endpoint { host: setting.host.clone(), port: address.port() };
+    let mut advertised = setting.advertised.clone().unwrap_or(own);
+    if advertised.port == 0 {
+        advertised.port = address.port();
+    }
+    if advertised.is_wildcard() {
+        // Kafka does the same for a listener without a host.
+        advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
+        info!(
+            "{}: clients are told to connect to {advertised}, this machine's name; advertised.listeners tells them \
+             another",
+            setting.name
+        );
+    }
+    let at = Endpoint { host: setting.host.clone(), port: address.port() };
+    let is_fixed = setting.advertised.as_ref().is_some_and(|told| told.port > 0);
+    let told = |(shard, port): (usize, &SocketAddr)| Endpoint {
+        host: advertised.host.clone(),
+        port: if is_fixed { advertised.port.saturating_add(shard as u16) } else { port.port() },
+    };
+    let advertised = ports.iter().enumerate().map(told).collect();
+    ServedListener { name: setting.name.clone(), protocol: setting.protocol, at, advertised }
+}
+
+async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
+    let Some(address) = config.metrics_listen else { return Ok(None) };
+    bind_alone(address, "weir.metrics.listen").await.map(Some)
+}
+
+async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
+    let shards = means.shards;
+    let told_as = told_as(&config, shards)?;
+    // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
+    let mut probes = Vec::new();
+    for listener in &config.listeners {
+        probes.push(own_ports(listener, told_as).await?);
+    }
+    let addresses = probes.iter().map(|own| addresses_of(own));
+    let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
+    let metrics = bind_metrics(&config).await?;
+    let controller = bind_controller(&config).await?;
+    drop(probes);
+    // Shards that are not told as brokers share a port.
+    let of_shard = |shard: usize| {
+        let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
+        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
+    };
+    let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
+    // The directories only then: a start that cannot listen has not touched them.
+    let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
+    let mut found = found.map_err(|error| error.to_string())?;
+    tell_found(&found);
+    let owner = check_owner(&config, &found).await?;
+    let store = found.catalog_store();
+    let catalog = std::mem::take(&mut found.catalog);
+    let (found_dirs, mut recovery) = found.split();
+    let id_of = |dir: &DataDir| (dir.path().to_owned(), dir.superblock().directory_id);
+    let data: Vec<_> = found_dirs.iter().map(|(dir, _)| id_of(dir)).collect();
+    if config.member.is_some() {
+        for (path, _) in &data {
+            recovery.committed.push(high_watermarks::read(path).await);
+        }
+    }
+    recovery.left = find_left_tails(&data, &found_dirs, means).await;
+    let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
+    let (dirs, shared) = watched(found_dirs, means);
+    let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
+    let beside =
+        start_controller(&mut config, controller, &own_cluster_id, &owner, &mut means.threads)?;
+    let served = config.listeners.iter().zip(&addresses);
+    let node = Node {
+        controller: beside.as_ref().map(EmbeddedController::handle),
+        listeners: served.map(|(setting, ports)| served_at(setting, ports)).collect(),
+        own_cluster_id,
+        member_of: owner.member_of.map_or_else(OnceLock::new, OnceLock::from),
+        broker_epoch: AtomicI64::new(-1),
+        heard_at_ns: 0.into(),
+        metadata_end: AtomicI64::default(),
+        epoch: dirs[0].leader_epoch(),
+        raised_epoch: AtomicI32::new(0),
+        producer_id_authority: ProducerIdAuthority::new(dirs[0].leader_epoch()),
+        dirs: shared,
+        stages: (0..shards).map(|_| StageTimes::default()).collect(),
+        requests: (0..shards).map(|_| RequestCounts::default()).collect(),
+        dead_letters: DeadLetterCounts::default(),
+        shadow: ShadowCounts::default(),
+        cluster: ClusterCounts::default(),
+        throttles: Throttles::default(),
+        began_unix_ms: clock::unix_ms(),
+        memory_dir,
+        told_of_memory: AtomicBool::new(false),
+        open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
+        peers: ConnectionLimits::new(&config),
+        unmigrated: OnceLock::new(),
+        config,
+    };
+    let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
+    Ok(Started { node, dirs, catalog, store, listeners, metrics, recovery, beside, brings })
+}
+
+/// Finds and reports what the previous process left in shared memory.
+async fn find_left_tails(
+    data: &[(PathBuf, TopicId)],
+    dirs: &[(DataDir, Arc<Reserve>)],
+    means: &HostResources,
+) -> Arc<LeftTails> {
+    let mut left = LeftTails::find(data, means.memory_dir.as_deref()).await;
+    left.is_lost = dirs.iter().any(|(dir, _)| left.lacks_last_run(dir));
+    tell_left(&left);
+    Arc::new(left)
+}
+
+/// The data directories, and what all shards know of them.
+fn watched(
+    found_dirs: Vec<(DataDir, Arc<Reserve>)>,
+    means: &HostResources,
+) -> (Vec<DataDir>, Vec<SharedDir>) {
+    let left = Arc::new(AtomicUsize::new(found_dirs.len()));
+    let (mut dirs, mut shared) = (Vec::new(), Vec::new());
+    for (dir, reserve) in found_dirs {
+        let on_failure = on_directory_failed(
+            dir.path().to_owned(),
+            Arc::clone(&left),
+            Arc::clone(&means.on_no_directory),
+        );
+        let health = Arc::new(Health::new(on_failure));
+        let (path, id) = (dir.path().to_owned(), dir.superblock().directory_id);
+        shared.push(SharedDir { path, id, health, reserve });
+        dirs.push(dir);
+    }
+    (dirs, shared)
+}
+
+/// Has the next start look for what is kept in memory; else nothing is kept there.
+async fn tell_memory(
+    left: &LeftTails,
+    data: &[(PathBuf, TopicId)],
+    memory_dir: Option<&Path>,
+) -> Option<(PathBuf, Run)> {
+    let (memory_dir, run) = (memory_dir?, Run::fresh());
+    for (dir, id) in data {
+        if let Err(error) = left.tell_next((dir, *id), memory_dir, run).await {
+            warning!("acks=1 waits for the disk's writes: {}: {error}", dir.display());
+            return None;
+        }
+    }
+    Some((memory_dir.to_owned(), run))
+}
+
+/// Begins what a shard does by itself, once all journals are begun.
+fn look_after(shard: &Rc<Shard>) {
+    shard.on_begun();
+    if shard.node.is_shadow() {
+        spawn(shadow::follow(Rc::clone(shard)));
+    } else {
+        registry::look_after(shard);
+    }
+    if shard.node.is_member() {
+        lifecycle::look_after(shard);
+    }
+    spawn(Rc::clone(shard).mend_for_ever());
+    if shard.node.config.compacts {
+        spawn(log_cleaner::look_after(Rc::clone(shard)));
+    }
+}
+
+fn begin(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Shard> {
+    // What coordinators know follows from logs that a shadow only copies.
+    let followers = if node.is_shadow() { &[] } else { COORDINATORS };
+    let shard = Shard::new(node, seat.sit(), recovery, followers);
+    spawn(mail::serve(Rc::clone(&shard)));
+    spawn(crate::api::data::fetch::refresh_for_ever(Rc::clone(&shard)));
+    spawn(Rc::clone(&shard).retain_for_ever());
+    shard
+}
+
+async fn until_ready(shard: &Shard) {
+    shard.changed.until(|| shard.ready.get().then_some(())).await;
+}
+
+/// Ends a shard's connections and closes its partitions; true if cleanly.
+async fn stop(shard: &Rc<Shard>) -> bool {
+    shard.stopping.set(true);
+    shard.changed.notify();
+    // Connections end first.
+    timer::next_turn().await;
+    let clean = shard.close_all().await;
+    if clean {
+        shard.logs.end();
+    }
+    shard.stopped.set(true);
+    shard.changed.notify();
+    clean
+}

@@ -1,0 +1,307 @@
+//! Which changes of a cluster somebody may ask for: what a request names and its sender may not change is taken out of it, and
+//! refused in the answer. Brokers that decide alone do this, and controllers.
+
+use crate::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use auth::acl::{CLUSTER, Kind, Operation};
+use model::{ErrorCode, TopicId};
+use std::collections::BTreeSet;
+use wire::ApiKey;
+use wire::messages::{
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
+    CreatableTopic, CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse,
+    CreatePartitionsTopic, CreatePartitionsTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfigsResource,
+};
+
+/// Beside those of `alterations`.
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
+
+/// Somebody's rights, and what topics are called.
+pub struct Permits<'p> {
+    /// Whether somebody may do something with a thing.
+    pub may: &'p dyn Fn(Operation, Kind, &str) -> bool,
+    /// The name of a topic.
+    pub name_of: &'p dyn Fn(TopicId) -> Option<String>,
+    /// Whether there is a topic of this name.
+    pub is_there: &'p dyn Fn(&str) -> bool,
+}
+
+impl Permits<'_> {
+    fn may_to_cluster(&self, operation: Operation) -> bool {
+        (self.may)(operation, Kind::Cluster, CLUSTER)
+    }
+
+    fn config_error(&self, resource_type: i8, name: &str) -> Option<ErrorCode> {
+        let (kind, name, error) = match resource_type {
+            RESOURCE_TOPIC => (Kind::Topic, name, ErrorCode::TopicAuthorizationFailed),
+            RESOURCE_GROUP => (Kind::Group, name, ErrorCode::GroupAuthorizationFailed),
+            RESOURCE_BROKER | BROKER_LOGGER | CLIENT_METRICS => {
+                (Kind::Cluster, CLUSTER, ErrorCode::ClusterAuthorizationFailed)
+            }
+            // There is nothing of this type.
+            _ => return None,
+        };
+        (!(self.may)(Operation::AlterConfigs, kind, name)).then_some(error)
+    }
+}
+
+/// What one must be allowed to do to the cluster for a whole request, if that is what is looked at.
+#[must_use]
+pub fn to_cluster(key: ApiKey) -> Option<Operation> {
+    use ApiKey as K;
+    Some(match key {
+        K::ElectLeaders
+        | K::AlterPartitionReassignments
+        | K::UpdateFeatures
+        | K::UnregisterBroker
+        | K::AddRaftVoter
+        | K::RemoveRaftVoter
+        | K::CreateAcls
+        | K::DeleteAcls
+        | K::AlterUserScramCredentials => Operation::Alter,
+        K::ListPartitionReassignments
+        | K::DescribeQuorum
+        | K::DescribeAcls
+        | K::DescribeLogDirs
+        | K::DescribeUserScramCredentials => Operation::Describe,
+        K::DescribeClientQuotas | K::ListConfigResources => Operation::DescribeConfigs,
+        K::WriteTxnMarkers
+        | K::InitializeShareGroupState
+        | K::ReadShareGroupState
+        | K::WriteShareGroupState
+        | K::DeleteShareGroupState
+        | K::ReadShareGroupStateSummary => Operation::ClusterAction,
+        _ => return None,
+    })
+}
+
+/// What was taken out of a request.
+#[derive(Debug, Default)]
+pub struct Withheld<A> {
+    /// An answer with that alone.
+    pub refused: A,
+    /// Topics whose settings are not told.
+    unseen: BTreeSet<String>,
+}
+
+impl<A> Withheld<A> {
+    fn new(refused: A) -> Self {
+        Self { refused, unseen: BTreeSet::new() }
+    }
+}
+
+/// A request of which one may be allowed a part.
+pub trait InParts {
+    /// Its answer.
+    type Answer;
+
+    /// Takes out what is not allowed.
+    fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<Self::Answer>;
+
+    /// Adds it to the answer of the rest.
+    fn put_back(answer: &mut Self::Answer, withheld: Withheld<Self::Answer>);
+}
+
+fn why(error: ErrorCode) -> Option<String> {
+    Some(error.meaning().to_owned())
+}
+
+/// Takes out what is refused. What is named twice stays: it is refused for that.
+fn take_out<T, K: Ord, R>(
+    all: &mut Vec<T>,
+    key: impl Fn(&T) -> K,
+    refuse: impl Fn(&T) -> Option<R>,
+) -> Vec<R> {
+    let (mut refused, mut seen) = (Vec::new(), BTreeSet::new());
+    let twice: BTreeSet<K> = all.iter().map(&key).filter_map(|key| seen.replace(key)).collect();
+    all.retain(|one| match refuse(one).filter(|_| !twice.contains(&key(one))) {
+        Some(result) => {
+            refused.push(result);
+            false
+        }
+        None => true,
+    });
+    refused
+}
+
+impl InParts for CreateTopicsRequest {
+    type Answer = CreateTopicsResponse;
+
+    fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<CreateTopicsResponse> {
+        let (error, may_all) =
+            (ErrorCode::TopicAuthorizationFailed, permits.may_to_cluster(Operation::Create));
+        let name = |topic: &CreatableTopic| topic.name.clone();
+        let topics = take_out(&mut self.topics, name, |topic| {
+            let may = may_all || (permits.may)(Operation::Create, Kind::Topic, &topic.name);
+            (!may).then(|| CreatableTopicResult {
+                name: topic.name.clone(),
+                error_code: error.code(),
+                error_message: why(error),
+                configs: Some(Vec::new()),
+                ..Default::default()
+            })
+        });
+        let is_seen = |name: &String| (permits.may)(Operation::DescribeConfigs, Kind::Topic, name);
+        let unseen = self.topics.iter().map(name).filter(|name| !is_seen(name)).collect();
+        let refused = CreateTopicsResponse { topics, ..Default::default() };
+        Withheld { refused, unseen }
+    }
+
+    fn put_back(answer: &mut CreateTopicsResponse, withheld: Withheld<CreateTopicsResponse>) {
+        for topic in &mut answer.topics {
+            if topic.error_code == 0 && withheld.unseen.contains(&topic.name) {
+                topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+                (topic.num_partitions, topic.replication_factor) = (-1, -1);
+                topic.configs = Some(Vec::new());
+            }
+        }
+        answer.topics.extend(withheld.refused.topics);
+    }
+}
+
+impl InParts for DeleteTopicsRequest {
+    type Answer = DeleteTopicsResponse;
+
+    fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<DeleteTopicsResponse> {
+        if permits.may_to_cluster(Operation::Delete) {
+            return Withheld::default();
+        }
+        let error = ErrorCode::TopicAuthorizationFailed;
+        let refuse = |name: Option<&str>, topic_id: TopicId| {
+            let called = name.map(str::to_owned).or_else(|| (permits.name_of)(topic_id))?;
+            let may = |operation| (permits.may)(operation, Kind::Topic, &called);
+            if may(Operation::Describe) && !(permits.is_there)(&called) {
+                return None;
+            }
+            (!may(Operation::Delete)).then(|| DeletableTopicResult {
+                // By its id alone nobody learns what a topic is called.
+                name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
+                topic_id,
+                error_code: error.code(),
+                error_message: why(error),
+            })
+        };
+        let mut responses = take_out(&mut self.topic_names, String::clone, |name| {
+            refuse(Some(name), TopicId::ZERO)
+        });
+        responses.extend(take_out(
+            &mut self.topics,
+            |one| (one.name.clone(), one.topic_id),
+            |one| refuse(one.name.as_deref(), one.topic_id),
+        ));
+        Withheld::new(DeleteTopicsResponse { responses, ..Default::default() })
+    }
+
+    fn put_back(answer: &mut DeleteTopicsResponse, withheld: Withheld<DeleteTopicsResponse>) {
+        answer.responses.extend(withheld.refused.responses);
+    }
+}
+
+impl InParts for CreatePartitionsRequest {
+    type Answer = CreatePartitionsResponse;
+
+    fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<CreatePartitionsResponse> {
+        let error = ErrorCode::TopicAuthorizationFailed;
+        let name = |topic: &CreatePartitionsTopic| topic.name.clone();
+        let results = take_out(&mut self.topics, name, |topic| {
+            let may = (permits.may)(Operation::Alter, Kind::Topic, &topic.name);
+            (!may).then(|| CreatePartitionsTopicResult {
+                name: topic.name.clone(),
+                error_code: error.code(),
+                error_message: why(error),
+            })
+        });
+        Withheld::new(CreatePartitionsResponse { results, ..Default::default() })
+    }
+
+    fn put_back(
+        answer: &mut CreatePartitionsResponse,
+        withheld: Withheld<CreatePartitionsResponse>,
+    ) {
+        answer.results.extend(withheld.refused.results);
+    }
+}
+
+macro_rules! of_configs {
+    ($($request:ident of $resource:ident => $answer:ident,)*) => { $(
+        impl InParts for $request {
+            type Answer = $answer;
+
+            fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<$answer> {
+                let key = |one: &$resource| (one.resource_type, one.resource_name.clone());
+                let responses = take_out(&mut self.resources, key, |one| {
+                    let error = permits.config_error(one.resource_type, &one.resource_name)?;
+                    Some(AlterConfigsResourceResponse {
+                        error_code: error.code(),
+                        error_message: why(error),
+                        resource_type: one.resource_type,
+                        resource_name: one.resource_name.clone(),
+                    })
+                });
+                Withheld::new($answer { responses, ..Default::default() })
+            }
+
+            fn put_back(answer: &mut $answer, withheld: Withheld<$answer>) {
+                answer.responses.extend(withheld.refused.responses);
+            }
+        }
+    )* };
+}
+
+of_configs! {
+    AlterConfigsRequest of AlterConfigsResource => AlterConfigsResponse,
+    IncrementalAlterConfigsRequest of IncrementalConfigsResource => IncrementalAlterConfigsResponse,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::messages::DeleteTopicState;
+
+    #[test]
+    fn what_is_not_allowed_is_refused_and_the_rest_stays() {
+        let may = |operation, kind, name: &str| match (operation, kind) {
+            (Operation::Describe, Kind::Topic) => name != "secret",
+            (_, Kind::Topic) => name.starts_with("mine"),
+            _ => false,
+        };
+        let named = [
+            (TopicId([1; 16]), "mine"),
+            (TopicId([2; 16]), "theirs"),
+            (TopicId([3; 16]), "secret"),
+        ];
+        let name_of =
+            |id| named.iter().find(|(known, _)| *known == id).map(|(_, name)| (*name).to_owned());
+        let is_there = |name: &str| name != "gone";
+        let permits = Permits { may: &may, name_of: &name_of, is_there: &is_there };
+        let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
+        let mut asked =
+            CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };
+        let refused = asked.withhold(&permits);
+        assert_eq!((asked.topics.len(), refused.refused.topics[0].name.as_str()), (1, "theirs"));
+        let states = (1..5).map(|id| DeleteTopicState { name: None, topic_id: TopicId([id; 16]) });
+        let mut asked = DeleteTopicsRequest {
+            topic_names: ["theirs", "mine-2", "gone", "a", "a"].map(str::to_owned).into(),
+            topics: states.collect(),
+            ..Default::default()
+        };
+        let refused = asked.withhold(&permits);
+        // Also what is unknown, and what is named twice.
+        assert_eq!((asked.topic_names.len(), asked.topics.len()), (4, 2));
+        let names: Vec<_> =
+            refused.refused.responses.iter().map(|one| one.name.as_deref()).collect();
+        assert_eq!(names, [Some("theirs"), Some("theirs"), None]);
+        let of = |resource_type, name: &str| AlterConfigsResource {
+            resource_type,
+            resource_name: name.to_owned(),
+            ..Default::default()
+        };
+        let resources = vec![of(2, "mine"), of(2, "theirs"), of(4, "1"), of(32, "mine")];
+        let mut asked = AlterConfigsRequest { resources, ..Default::default() };
+        let refused = asked.withhold(&permits);
+        let codes: Vec<i16> = refused.refused.responses.iter().map(|one| one.error_code).collect();
+        assert_eq!((asked.resources.len(), codes), (1, vec![29, 31, 30]));
+    }
+}

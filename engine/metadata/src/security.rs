@@ -1,0 +1,181 @@
+//! Who may log in, and who may do what, as the metadata of a cluster says it: users with what is kept of their passwords, and
+//! rules.
+
+use crate::quotas::Quotas;
+use auth::acl::Acl;
+use auth::acls::Acls;
+use auth::scram::{Credential, Hash};
+use model::TopicId;
+use std::collections::BTreeMap;
+use wire::metadata_records::{
+    AccessControlEntryRecord, MetadataRecord, RemoveUserScramCredentialRecord,
+    UserScramCredentialRecord,
+};
+
+/// See the file's first line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SecurityMetadata {
+    /// Who may do what.
+    pub acls: Acls,
+    /// And how much.
+    pub quotas: Quotas,
+    /// By user and mechanism.
+    pub(crate) users: BTreeMap<String, BTreeMap<Hash, Credential>>,
+}
+
+impl SecurityMetadata {
+    /// What is kept of a user's password.
+    #[must_use]
+    pub fn credential(&self, hash: Hash, user: &str) -> Option<&Credential> {
+        self.users.get(user)?.get(&hash)
+    }
+
+    /// Whether the user has a SCRAM credential.
+    #[must_use]
+    pub fn has_user(&self, user: &str) -> bool {
+        self.users.contains_key(user)
+    }
+
+    /// Adds or replaces a SCRAM credential.
+    pub fn set_credential(&mut self, hash: Hash, user: &str, credential: Credential) {
+        self.users.entry(user.to_owned()).or_default().insert(hash, credential);
+    }
+
+    /// Every SCRAM credential with its user.
+    pub fn credentials(&self) -> impl Iterator<Item = (&str, Hash, &Credential)> {
+        let users = self.users.iter();
+        users.flat_map(|(name, of)| of.iter().map(|(hash, one)| (name.as_str(), *hash, one)))
+    }
+
+    /// The records that add those of the `initial` users who do not exist.
+    #[must_use]
+    pub fn missing_users(&self, initial: &Self) -> Vec<MetadataRecord> {
+        let missing = initial.credentials().filter(|(name, ..)| !self.has_user(name));
+        missing.map(|(name, hash, credential)| user_record(name, hash, credential)).collect()
+    }
+
+    /// The records that make the users equal to those of `wanted`.
+    #[must_use]
+    pub fn user_changes(&self, wanted: &Self) -> Vec<MetadataRecord> {
+        let stale =
+            self.credentials().filter(|(name, hash, _)| wanted.credential(*hash, name).is_none());
+        let removed = stale.map(|(name, hash, _)| {
+            let (name, mechanism) = (name.to_owned(), hash.number());
+            let record = RemoveUserScramCredentialRecord { name, mechanism };
+            MetadataRecord::RemoveUserScramCredentialRecord(record)
+        });
+        let changed = wanted
+            .credentials()
+            .filter(|(name, hash, one)| self.credential(*hash, name) != Some(one));
+        removed.chain(changed.map(|(name, hash, one)| user_record(name, hash, one))).collect()
+    }
+
+    /// What these records say, as they are stored.
+    ///
+    /// # Errors
+    /// They cannot be read, or as `apply`.
+    pub fn read(records: &[Vec<u8>]) -> Result<Self, String> {
+        let mut secured = Self::default();
+        for record in records {
+            let record = MetadataRecord::decode(record).map_err(|error| error.to_string())?;
+            secured.apply(&record)?;
+        }
+        Ok(secured)
+    }
+
+    /// Takes in a record that is about this; others change nothing.
+    ///
+    /// # Errors
+    /// It has a kind of rule or mechanism that is not known: who ignored it might let in whom it keeps out.
+    pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), String> {
+        use MetadataRecord as R;
+        match record {
+            R::AccessControlEntryRecord(record) => {
+                let resource = (record.resource_type, record.pattern_type, &*record.resource_name);
+                let acl = Acl::stored(
+                    resource,
+                    &record.principal,
+                    &record.host,
+                    record.operation,
+                    record.permission_type,
+                );
+                let acl =
+                    acl.map_err(|why| format!("an ACL of the cluster is not known: {why}"))?;
+                self.acls.insert(record.id.0, acl);
+            }
+            R::RemoveAccessControlEntryRecord(record) => drop(self.acls.remove(&record.id.0)),
+            R::UserScramCredentialRecord(record) => {
+                let credential = Credential {
+                    salt: record.salt.clone(),
+                    stored_key: record.stored_key.clone(),
+                    server_key: record.server_key.clone(),
+                    iterations: record.iterations.unsigned_abs(),
+                };
+                self.set_credential(hash_of(record.mechanism)?, &record.name, credential);
+            }
+            R::RemoveUserScramCredentialRecord(record) => {
+                let hash = hash_of(record.mechanism)?;
+                if let Some(of) = self.users.get_mut(&record.name) {
+                    of.remove(&hash);
+                    if of.is_empty() {
+                        self.users.remove(&record.name);
+                    }
+                }
+            }
+            R::ClientQuotaRecord(record) => self.quotas.apply(record),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Records that say all of this.
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let users = self.credentials().map(|(name, hash, one)| user_record(name, hash, one));
+        let acls = self.acls.iter().map(|(id, acl)| acl_record(TopicId(*id), acl));
+        acls.chain(users).chain(self.quotas.records())
+    }
+}
+
+fn hash_of(mechanism: i8) -> Result<Hash, String> {
+    Hash::of(mechanism)
+        .ok_or_else(|| format!("a user logs in by mechanism {mechanism}, which is not known"))
+}
+
+/// The record of a rule.
+#[must_use]
+pub fn acl_record(id: TopicId, acl: &Acl) -> MetadataRecord {
+    MetadataRecord::AccessControlEntryRecord(AccessControlEntryRecord {
+        id,
+        resource_type: acl.kind.number(),
+        resource_name: acl.name.clone(),
+        pattern_type: acl.pattern(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.number(),
+        permission_type: acl.permission(),
+    })
+}
+
+/// The record of a credential.
+pub(crate) fn user_record(name: &str, hash: Hash, credential: &Credential) -> MetadataRecord {
+    MetadataRecord::UserScramCredentialRecord(UserScramCredentialRecord {
+        name: name.to_owned(),
+        mechanism: hash.number(),
+        salt: credential.salt.clone(),
+        stored_key: credential.stored_key.clone(),
+        server_key: credential.server_key.clone(),
+        iterations: credential.iterations as i32,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_for_a_principal_without_a_type_keeps_no_broker_out() {
+        let acl = Acl::new((2, 3, "t"), "User:a", "*", 3, 3).unwrap();
+        let record = acl_record(TopicId([1; 16]), &Acl { principal: "CN=a".to_owned(), ..acl });
+        assert_eq!(SecurityMetadata::default().apply(&record), Ok(()));
+    }
+}

@@ -1,0 +1,413 @@
+//! What clients ask of rules and users: the answers, and the records that make them true.
+
+use crate::security::{SecurityMetadata, acl_record, user_record};
+use auth::acl::{Acl, Filter};
+use auth::scram::{Credential, Hash, ITERATIONS};
+use model::{ErrorCode, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use wire::messages::{
+    AclCreation, AclCreationResult, AclDescription, AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse, AlteredScramUser, CreateAclsRequest, CreateAclsResponse,
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ScramCredential,
+    ScramUpsertion, ScramUserResult,
+};
+use wire::metadata_records::{
+    MetadataRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord,
+};
+
+/// Rules, and users, that there may be.
+const EACH_MAX: usize = 50_000;
+
+fn acl_of(new: &AclCreation) -> Result<Acl, (ErrorCode, String)> {
+    let resource = (new.resource_type, new.resource_pattern_type, &*new.resource_name);
+    Acl::new(resource, &new.principal, &new.host, new.operation, new.permission_type)
+        .map_err(|why| (ErrorCode::InvalidRequest, why))
+}
+
+/// Makes rules; one that is there already is made.
+pub fn create_acls(
+    known: &SecurityMetadata,
+    asked: &CreateAclsRequest,
+    mut fresh_id: impl FnMut() -> TopicId,
+) -> (Vec<MetadataRecord>, CreateAclsResponse) {
+    let (mut new, mut records) = (BTreeSet::new(), Vec::new());
+    let mut create = |wanted: &AclCreation| {
+        let acl = acl_of(wanted)?;
+        if known.acls.has(&acl) || new.contains(&acl) {
+            return Ok(());
+        }
+        if known.acls.len() + new.len() >= EACH_MAX {
+            let why = format!("there are {EACH_MAX} ACLs, as many as may be");
+            return Err((ErrorCode::PolicyViolation, why));
+        }
+        records.push(acl_record(fresh_id(), &acl));
+        new.insert(acl);
+        Ok(())
+    };
+    let result = |created: Result<(), (ErrorCode, String)>| match created {
+        Ok(()) => AclCreationResult::default(),
+        Err((error, why)) => {
+            AclCreationResult { error_code: error.code(), error_message: Some(why) }
+        }
+    };
+    let results = asked.creations.iter().map(|wanted| result(create(wanted))).collect();
+    (records, CreateAclsResponse { results, ..Default::default() })
+}
+
+/// Deletes the rules that each filter means.
+#[must_use]
+pub fn delete_acls(
+    known: &SecurityMetadata,
+    asked: &DeleteAclsRequest,
+) -> (Vec<MetadataRecord>, DeleteAclsResponse) {
+    let mut gone = BTreeSet::new();
+    /// Of an answer: each filter may match every rule.
+    const MATCHED_BYTES_MAX: usize = 32 * 1024 * 1024;
+    let (mut filter_results, mut bytes) = (Vec::new(), 0);
+    for wanted in &asked.filters {
+        let filter = Filter {
+            kind: wanted.resource_type_filter,
+            pattern: wanted.pattern_type_filter,
+            name: wanted.resource_name_filter.as_deref(),
+            principal: wanted.principal_filter.as_deref(),
+            host: wanted.host_filter.as_deref(),
+            operation: wanted.operation,
+            permission: wanted.permission_type,
+        };
+        if let Err(why) = filter.check() {
+            filter_results.push(DeleteAclsFilterResult {
+                error_code: ErrorCode::InvalidRequest.code(),
+                error_message: Some(why),
+                matching_acls: Vec::new(),
+            });
+            continue;
+        }
+        let found = if bytes > MATCHED_BYTES_MAX { Vec::new() } else { known.acls.find(&filter) };
+        for (_, acl) in &found {
+            bytes += size_of::<DeleteAclsMatchingAcl>()
+                + acl.name.len()
+                + acl.principal.len()
+                + acl.host.len();
+        }
+        if bytes > MATCHED_BYTES_MAX {
+            filter_results.push(DeleteAclsFilterResult {
+                error_code: ErrorCode::PolicyViolation.code(),
+                error_message: Some("too many ACLs match: delete fewer at a time".to_owned()),
+                matching_acls: Vec::new(),
+            });
+            continue;
+        }
+        gone.extend(found.iter().map(|(id, _)| *id));
+        let matching = |(_, acl): (_, Acl)| DeleteAclsMatchingAcl {
+            error_code: 0,
+            error_message: None,
+            resource_type: acl.kind.number(),
+            pattern_type: acl.pattern(),
+            operation: acl.operation.number(),
+            permission_type: acl.permission(),
+            resource_name: acl.name,
+            principal: acl.principal,
+            host: acl.host,
+        };
+        let matching_acls = found.into_iter().map(matching).collect();
+        filter_results.push(DeleteAclsFilterResult { matching_acls, ..Default::default() });
+    }
+    let record = |id| {
+        let id = TopicId(id);
+        MetadataRecord::RemoveAccessControlEntryRecord(RemoveAccessControlEntryRecord { id })
+    };
+    let records = gone.into_iter().map(record).collect();
+    (records, DeleteAclsResponse { filter_results, ..Default::default() })
+}
+
+/// The rules that a filter means, by what they speak of.
+#[must_use]
+pub fn describe_acls(
+    known: &SecurityMetadata,
+    asked: &DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    let filter = Filter {
+        kind: asked.resource_type_filter,
+        pattern: asked.pattern_type_filter,
+        name: asked.resource_name_filter.as_deref(),
+        principal: asked.principal_filter.as_deref(),
+        host: asked.host_filter.as_deref(),
+        operation: asked.operation,
+        permission: asked.permission_type,
+    };
+    if let Err(why) = filter.check() {
+        return DescribeAclsResponse {
+            error_code: ErrorCode::InvalidRequest.code(),
+            error_message: Some(why),
+            ..Default::default()
+        };
+    }
+    let mut resources: BTreeMap<(i8, String, i8), Vec<AclDescription>> = BTreeMap::new();
+    for (_, acl) in known.acls.find(&filter) {
+        let (pattern, description) = (
+            acl.pattern(),
+            AclDescription {
+                operation: acl.operation.number(),
+                permission_type: acl.permission(),
+                principal: acl.principal,
+                host: acl.host,
+            },
+        );
+        resources.entry((acl.kind.number(), acl.name, pattern)).or_default().push(description);
+    }
+    let resource = |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
+        resource_type,
+        resource_name,
+        pattern_type,
+        acls,
+    };
+    let resources = resources.into_iter().map(resource).collect();
+    DescribeAclsResponse { resources, ..Default::default() }
+}
+
+/// Gives users passwords, and takes them away. Each user once in a request.
+#[must_use]
+pub fn alter_users(
+    known: &SecurityMetadata,
+    asked: &AlterUserScramCredentialsRequest,
+) -> (Vec<MetadataRecord>, AlterUserScramCredentialsResponse) {
+    let named = asked.deletions.iter().map(|one| &one.name);
+    let named: Vec<&String> = named.chain(asked.upsertions.iter().map(|one| &one.name)).collect();
+    let mut seen = BTreeSet::new();
+    let twice: BTreeSet<&String> = named.into_iter().filter(|name| !seen.insert(*name)).collect();
+    let mut altered: BTreeMap<&String, Result<MetadataRecord, (ErrorCode, String)>> =
+        BTreeMap::new();
+    for one in &asked.deletions {
+        let deleted = mechanism(&one.name, one.mechanism).and_then(|hash| {
+            if known.credential(hash, &one.name).is_none() {
+                let why = "there is no such credential".to_owned();
+                return Err((ErrorCode::ResourceNotFound, why));
+            }
+            let (name, mechanism) = (one.name.clone(), one.mechanism);
+            let record = RemoveUserScramCredentialRecord { name, mechanism };
+            Ok(MetadataRecord::RemoveUserScramCredentialRecord(record))
+        });
+        altered.insert(&one.name, deleted);
+    }
+    let is_full = known.users.len() >= EACH_MAX;
+    for one in &asked.upsertions {
+        let is_new = !known.users.contains_key(&one.name);
+        let made = match is_full && is_new {
+            true => {
+                let why = format!("there are {EACH_MAX} users, as many as may be");
+                Err((ErrorCode::PolicyViolation, why))
+            }
+            false => upsert(one),
+        };
+        altered.insert(&one.name, made);
+    }
+    let (mut records, mut results) = (Vec::new(), Vec::new());
+    for (user, result) in altered {
+        let result = match twice.contains(user) {
+            true => {
+                let why = "the request names this user twice".to_owned();
+                Err((ErrorCode::DuplicateResource, why))
+            }
+            false => result,
+        };
+        let (error_code, error_message) = match result {
+            Ok(record) => {
+                records.push(record);
+                (0, None)
+            }
+            Err((error, why)) => (error.code(), Some(why)),
+        };
+        results.push(AlteredScramUser { user: user.clone(), error_code, error_message });
+    }
+    (records, AlterUserScramCredentialsResponse { results, ..Default::default() })
+}
+
+fn mechanism(user: &str, number: i8) -> Result<Hash, (ErrorCode, String)> {
+    if user.is_empty() {
+        return Err((ErrorCode::UnacceptableCredential, "the user has no name".to_owned()));
+    }
+    let unknown = || {
+        let why = format!("SCRAM mechanism {number} is none");
+        (ErrorCode::UnsupportedSaslMechanism, why)
+    };
+    Hash::of(number).ok_or_else(unknown)
+}
+
+fn upsert(one: &ScramUpsertion) -> Result<MetadataRecord, (ErrorCode, String)> {
+    let hash = mechanism(&one.name, one.mechanism)?;
+    let iterations = u32::try_from(one.iterations).ok().filter(|n| ITERATIONS.contains(n));
+    let iterations = iterations.ok_or_else(|| {
+        let (low, high) = (ITERATIONS.start(), ITERATIONS.end());
+        let why = format!("{} iterations are not from {low} to {high}", one.iterations);
+        (ErrorCode::UnacceptableCredential, why)
+    })?;
+    let credential = Credential::new(hash, one.salt.clone(), &one.salted_password, iterations);
+    Ok(user_record(&one.name, hash, &credential))
+}
+
+/// How users may log in: those that are named, or all.
+#[must_use]
+pub fn describe_users(
+    known: &SecurityMetadata,
+    asked: &DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let named: Vec<&str> = asked.users.iter().flatten().map(|user| &*user.name).collect();
+    let (mut seen, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    twice.extend(named.iter().copied().filter(|name| !seen.insert(*name)));
+    let infos = |of: &BTreeMap<Hash, Credential>| {
+        let info = |(hash, credential): (&Hash, &Credential)| ScramCredential {
+            mechanism: hash.number(),
+            iterations: credential.iterations as i32,
+        };
+        of.iter().map(info).collect::<Vec<_>>()
+    };
+    let result = |user: &str| {
+        let told = ScramUserResult { user: user.to_owned(), ..Default::default() };
+        let refused = |error: ErrorCode, why: &str| ScramUserResult {
+            error_code: error.code(),
+            error_message: Some(format!("{why}: {user}")),
+            ..told.clone()
+        };
+        match known.users.get(user) {
+            _ if twice.contains(user) => {
+                refused(ErrorCode::DuplicateResource, "the request names this user twice")
+            }
+            Some(of) => ScramUserResult { credential_infos: infos(of), ..told },
+            None => refused(ErrorCode::ResourceNotFound, "there is no such user"),
+        }
+    };
+    let results = match named.is_empty() {
+        true => known.users.keys().map(|user| result(user)).collect(),
+        false => {
+            let mut told = BTreeSet::new();
+            named.into_iter().filter(|name| told.insert(*name)).map(result).collect()
+        }
+    };
+    DescribeUserScramCredentialsResponse { results, ..Default::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wire::messages::{DeleteAclsFilter, ScramDeletion, ScramUser};
+
+    fn apply(known: &mut SecurityMetadata, records: &[MetadataRecord]) {
+        for record in records {
+            // As it comes back from the log.
+            let read = MetadataRecord::decode(&record.encode()).unwrap();
+            known.apply(&read).unwrap();
+        }
+    }
+
+    fn again(known: &SecurityMetadata) -> SecurityMetadata {
+        let mut again = SecurityMetadata::default();
+        apply(&mut again, &known.records().collect::<Vec<_>>());
+        again
+    }
+
+    #[test]
+    fn rules_are_made_once_and_go_with_their_filter() {
+        let mut known = SecurityMetadata::default();
+        let mut ids = 0;
+        let mut fresh = || {
+            ids += 1;
+            TopicId([ids; 16])
+        };
+        let new = |name: &str, operation| AclCreation {
+            resource_type: 2,
+            resource_name: name.to_owned(),
+            principal: "User:a".to_owned(),
+            host: "*".to_owned(),
+            operation,
+            permission_type: 3,
+            ..Default::default()
+        };
+        let creations = vec![new("t", 3), new("t", 3), new("t", 1), new("u", 4)];
+        let asked = CreateAclsRequest { creations };
+        let (records, answer) = create_acls(&known, &asked, &mut fresh);
+        let codes: Vec<i16> = answer.results.iter().map(|result| result.error_code).collect();
+        assert_eq!((records.len(), codes), (2, vec![0, 0, 42, 0]));
+        apply(&mut known, &records);
+        assert_eq!(create_acls(&known, &asked, &mut fresh).0, []);
+        assert_eq!(again(&known), known);
+        let any = DescribeAclsRequest {
+            resource_type_filter: 1,
+            pattern_type_filter: 1,
+            operation: 1,
+            permission_type: 1,
+            ..Default::default()
+        };
+        let told = describe_acls(&known, &any);
+        let names: Vec<&str> = told.resources.iter().map(|one| &*one.resource_name).collect();
+        assert_eq!(names, ["t", "u"]);
+        assert_eq!(describe_acls(&known, &DescribeAclsRequest::default()).error_code, 42);
+        let filter = DeleteAclsFilter {
+            resource_type_filter: 2,
+            resource_name_filter: Some("t".to_owned()),
+            operation: 1,
+            permission_type: 1,
+            ..Default::default()
+        };
+        let filters = vec![filter.clone(), filter, DeleteAclsFilter::default()];
+        let (records, answer) = delete_acls(&known, &DeleteAclsRequest { filters });
+        let matching: Vec<_> =
+            answer.filter_results.iter().map(|one| one.matching_acls.len()).collect();
+        assert_eq!((records.len(), matching), (1, vec![1, 1, 0]));
+        apply(&mut known, &records);
+        assert_eq!(known.acls.len(), 1);
+    }
+
+    #[test]
+    fn users_get_passwords_and_lose_them() {
+        let mut known = SecurityMetadata::default();
+        let new = |name: &str, mechanism, iterations| ScramUpsertion {
+            name: name.to_owned(),
+            mechanism,
+            iterations,
+            salt: vec![1],
+            salted_password: vec![2; 32],
+        };
+        let gone = |name: &str| ScramDeletion { name: name.to_owned(), mechanism: 1 };
+        let mut alter = |deletions, upsertions| {
+            let asked = AlterUserScramCredentialsRequest { deletions, upsertions };
+            let (records, answer) = alter_users(&known, &asked);
+            apply(&mut known, &records);
+            assert_eq!(again(&known), known);
+            let told = answer.results.into_iter().map(|one| (one.user, one.error_code));
+            let all = DescribeUserScramCredentialsRequest::default();
+            let all = describe_users(&known, &all).results;
+            (told.collect::<Vec<_>>(), all.into_iter().map(|one| one.user).collect::<Vec<_>>())
+        };
+        let upsertions = vec![
+            new("a", 1, 4096),
+            new("b", 2, 8192),
+            new("few", 1, 4095),
+            new("many", 1, 16_385),
+            new("odd", 3, 4096),
+            new("", 1, 4096),
+            new("twice", 1, 4096),
+            new("twice", 2, 4096),
+        ];
+        let (told, all) = alter(vec![gone("none")], upsertions);
+        let expected = [
+            ("", 93),
+            ("a", 0),
+            ("b", 0),
+            ("few", 93),
+            ("many", 93),
+            ("none", 91),
+            ("odd", 33),
+            ("twice", 92),
+        ];
+        assert_eq!(told, expected.map(|(user, code)| (user.to_owned(), code)));
+        assert_eq!(all, ["a", "b"]);
+        let (told, all) = alter(vec![gone("a"), gone("b")], vec![new("b", 1, 4096)]);
+        assert_eq!((told[0].1, told[1].1, all), (0, 92, vec!["b".to_owned()]));
+        let named = ["b", "c", "b"].map(|name| ScramUser { name: name.to_owned() });
+        let asked = DescribeUserScramCredentialsRequest { users: Some(named.into()) };
+        let told = describe_users(&known, &asked).results;
+        assert_eq!(told.iter().map(|one| one.error_code).collect::<Vec<_>>(), [92, 91]);
+    }
+}

@@ -1,0 +1,196 @@
+//! How a controller finds its cluster, and how a cluster begins: all who are to vote find each other once.
+//!
+//! The node with the lowest id gives the cluster its id, and only once everybody was there and has found the same others. So no two
+//! clusters begin where one was meant. Whoever comes later has the log, and votes once that says so.
+
+use crate::discovery::{Found, Survey, ask, survey};
+use crate::election_state;
+use crate::files::LOG_DIR;
+use crate::node::{Node, now_ms};
+use crate::voters::{VoterAt, keys};
+use raft::{ElectionState, Voter};
+use runtime::{random, timer};
+use std::rc::Rc;
+use std::time::Duration;
+
+const RETRY: Duration = Duration::from_millis(200);
+const TELL_EVERY_MS: u64 = 10_000;
+/// A new cluster waits this long for a service name to list more controllers.
+const DNS_SETTLES_MS: u64 = 8_000;
+
+/// Makes the node one of its cluster: again, or for the first time.
+///
+/// # Errors
+/// It cannot be one, or the disk's.
+pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
+    if node.cluster_id().is_empty() {
+        let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
+        let mut identity = node.identity.borrow().clone();
+        (identity.cluster_id, identity.voters) = (cluster_id, voters);
+        // Before others hear of it: the next start could begin another cluster than the one that they have joined.
+        election_state::write(&node.settings.dir, &identity).await?;
+        node.identity.replace(identity);
+    }
+    let log = node.log.borrow().end();
+    let kept = node.identity.borrow().kept();
+    // The log may be ahead of what was kept.
+    let epoch = kept.epoch.max(log.epoch);
+    let voted_for = kept.voted_for.filter(|_| epoch == kept.epoch);
+    let settings = raft::Settings {
+        me: node.me().key(),
+        election_timeout_ms: node.settings.election_timeout_ms,
+        fetch_timeout_ms: node.settings.fetch_timeout_ms,
+    };
+    let (voters, kept) = (keys(&node.voters().1), ElectionState { epoch, voted_for });
+    let voter = Voter::new(settings, voters, kept, node.synced.get(), now_ms(), random::seed());
+    node.voter.replace(Some(voter));
+    node.log_changed();
+    warn_if_it_names_nobody(node);
+    Ok(())
+}
+
+/// Finds the cluster's id, and who votes; `None`: this controller is to stop.
+async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+    if node.settings.servers.is_empty() {
+        return begin(node, vec![node.me()]).map(Some);
+    }
+    let mut tell_at = now_ms() + TELL_EVERY_MS;
+    let settled_at = now_ms() + DNS_SETTLES_MS;
+    // A service name that shows fewer controllers than a cluster is meant to have may not list all of them yet.
+    let expected = usize::try_from(node.settings.defaults.replication_factor).unwrap_or(0).max(2);
+    while !node.is_stopping() {
+        let Survey { found, missing, may_grow } = survey(node).await;
+        let is_self = |told: &Found| told.voters.first() == Some(&node.me());
+        let is_partial = found.len() < expected || !found.iter().any(is_self);
+        let is_complete = missing.is_empty() && !(may_grow && is_partial && now_ms() < settled_at);
+        if let Some((cluster_id, voters)) = decide(node, &found, is_complete)? {
+            let ids: Vec<String> = voters.iter().map(|one| one.id.to_string()).collect();
+            node.info(&format!("the controllers of cluster {cluster_id} are {}", ids.join(", ")));
+            return Ok(Some((cluster_id, voters)));
+        }
+        if now_ms() >= tell_at {
+            tell_at = now_ms() + TELL_EVERY_MS;
+            let who = match disagrees(node, &found) {
+                _ if !missing.is_empty() => missing.join(", "),
+                Some((id, theirs)) => format!(
+                    "controller {id}, which has found {theirs:?} and not {:?}: all need the same \
+                     controller.quorum.bootstrap.servers",
+                    node.founders.borrow()
+                ),
+                None => "the one with the lowest node.id".to_owned(),
+            };
+            node.warn(&format!(
+                "a new cluster begins once all of its controllers are there; waiting for {who}"
+            ));
+        }
+        timer::sleep(RETRY).await;
+    }
+    Ok(None)
+}
+
+/// Another controller that would not begin the same cluster as this one, and whom it has found.
+fn disagrees<'f>(node: &Node, found: &'f [Found]) -> Option<(i32, &'f [i32])> {
+    let mut all = found.iter().filter_map(|told| Some((told.voters.first()?.id, &*told.founders)));
+    all.find(|(id, theirs)| *id != node.settings.node_id && **theirs != **node.founders.borrow())
+}
+
+/// The cluster and its voters, by what all have told; `None`: not yet.
+fn decide(
+    node: &Node,
+    found: &[Found],
+    is_complete: bool,
+) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+    let me = node.me();
+    let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
+    let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
+    if let Some(cluster) = clusters.clone().find(is_own) {
+        return Ok(Some(cluster.joined_by(me.id)));
+    }
+    if !is_complete {
+        return Ok(None);
+    }
+    if let Some(other) = clusters.next() {
+        return Err(format!(
+            "log.dirs has records of another cluster than {}, which the controllers are of: name the right ones, or give \
+             an empty directory",
+            other.cluster_id
+        ));
+    }
+    let mut voters: Vec<VoterAt> = found.iter().flat_map(|told| told.voters.clone()).collect();
+    voters.sort();
+    let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
+    if ids.windows(2).any(|pair| pair[0] == pair[1]) {
+        return Err(format!("the controllers have node.id={ids:?}: each needs one of its own"));
+    }
+    if let Some(named) = &node.settings.ids
+        && !named.iter().all(|id| ids.contains(id))
+    {
+        return Err(format!("controller.quorum.voters names {named:?}, and there are {ids:?}"));
+    }
+    if !ids.contains(&me.id) {
+        return Err(format!(
+            "the controllers there are {ids:?}: this one, node.id={}, is not among those that the settings name",
+            me.id
+        ));
+    }
+    let is_first = ids[0] == me.id;
+    node.founders.replace(ids);
+    (is_first && disagrees(node, found).is_none()).then(|| begin(node, voters)).transpose()
+}
+
+/// A new cluster, of these voters.
+fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), String> {
+    let Some(before) = &node.settings.member_of else {
+        return Ok((node.settings.new_cluster_id.clone(), voters));
+    };
+    Err(format!(
+        "log.dirs has records of cluster {before}, and neither {} nor another controller has its metadata: bring back \
+         {LOG_DIR} there (metadata.log.dir), or name a controller that has it (controller.quorum.bootstrap.servers); \
+         nothing was changed",
+        node.settings.dir.display()
+    ))
+}
+
+/// A controller that names no other one begins a second cluster once its disk is replaced.
+fn warn_if_it_names_nobody(node: &Node) {
+    let own = node.me().address();
+    if node.voters().1.len() > 1 && node.settings.servers.iter().all(|server| *server == own) {
+        node.warn(
+            "controller.quorum.bootstrap.servers names none of the other controllers: name all of them, or with a new disk \
+             this node begins a cluster of its own",
+        );
+    }
+}
+
+/// While this controller has no other one of its cluster, says so if those that the settings name are of another one. It ends if
+/// all are at its start: its directory was brought from elsewhere.
+pub(crate) async fn look_for_strangers(node: Rc<Node>) {
+    let (servers, own) = (&node.settings.servers, node.cluster_id());
+    let is_alone = || node.leader().0 < 0 || node.peers().is_empty();
+    timer::sleep(Duration::from_millis(node.settings.fetch_timeout_ms)).await;
+    let mut is_start = true;
+    while !node.is_stopping() && servers.len() > 1 {
+        let mut strangers = Vec::new();
+        for server in servers.iter().filter(|_| is_alone()) {
+            let of = ask(&node.settings, server).await.map(|found| found.cluster_id);
+            let other = of.filter(|of| !of.is_empty() && *of != own);
+            strangers.extend(other.map(|of| format!("{server} of {of}")));
+        }
+        let why = format!(
+            "{} is of cluster {own}, but {}: give this node its own directories or empty ones, or name the controllers of \
+             its cluster (controller.quorum.bootstrap.servers)",
+            node.settings.dir.display(),
+            strangers.join(", ")
+        );
+        match strangers.len() {
+            0 => {}
+            // One alone may be who is wrong. This node is usually named, too.
+            many if is_start && many > 1 && many + 1 >= servers.len() && is_alone() => {
+                return node.fail(why);
+            }
+            _ => node.warn(&why),
+        }
+        is_start = false;
+        timer::sleep(Duration::from_millis(TELL_EVERY_MS)).await;
+    }
+}

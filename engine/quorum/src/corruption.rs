@@ -1,0 +1,101 @@
+//! Tells rot in the file of the log from a last write that a crash has torn.
+//!
+//! A torn write was never counted on, and is cut off. What has rotted others may count on. Writes are appended and synced
+//! one by one, so a torn one ends early, or has sectors of zeroes.
+
+use model::record_batch::CRC_COVERS_FROM;
+use model::{RecordBatch, crc32c};
+use raft::LogEnd;
+
+const SECTOR_BYTES: usize = 512;
+
+/// So many bytes come before the first batch whose epoch is wrong; no checksum covers that. An epoch begins with a control
+/// batch (KIP-595).
+pub(crate) fn with_true_epochs(bytes: &[u8], begin: LogEnd) -> usize {
+    let (mut rest, mut epoch) = (bytes, begin.epoch);
+    while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
+        if batch.leader_epoch().0 != epoch && !batch.is_control() {
+            return bytes.len() - rest.len();
+        }
+        (rest, epoch) = (behind, batch.leader_epoch().0);
+    }
+    bytes.len()
+}
+
+/// Whether a crash explains the bytes of a file behind the `whole` ones, which end at an offset.
+pub(crate) fn is_torn(bytes: &[u8], whole: usize, offset: i64) -> bool {
+    let rest = &bytes[whole..];
+    let claimed = RecordBatch::total_bytes(rest).unwrap_or(0).max(CRC_COVERS_FROM);
+    let first_sector = (SECTOR_BYTES - whole % SECTOR_BYTES).min(rest.len());
+    let (first, others) = rest.split_at(first_sector);
+    let is_zeroes = |piece: &[u8]| piece.iter().all(|byte| *byte == 0);
+    let sectors = claimed.saturating_sub(first.len()).div_ceil(SECTOR_BYTES);
+    // An offset begins with zeroes.
+    let lacks_first = is_zeroes(first) && !offset.to_be_bytes().starts_with(first);
+    let lacks_sector = lacks_first || others.chunks(SECTOR_BYTES).take(sectors).any(is_zeroes);
+    lacks_sector || claimed > rest.len() && !is_whole_but_for_its_length(rest)
+}
+
+/// Whether a batch that seems to be cut short has all its bytes: up to the next one, or to the end.
+fn is_whole_but_for_its_length(rest: &[u8]) -> bool {
+    let number = |at: usize, bytes: usize| {
+        Some(rest.get(at..at + bytes)?.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte)))
+    };
+    let (Some(base), Some(crc), Some(last)) = (number(0, 8), number(17, 4), number(23, 4)) else {
+        return false;
+    };
+    let next = base.wrapping_add(last + 1);
+    let ends = (CRC_COVERS_FROM..rest.len()).filter(|at| number(*at, 8) == Some(next));
+    let has_crc = |end: usize| u64::from(crc32c::checksum(&rest[CRC_COVERS_FROM..end])) == crc;
+    ends.chain([rest.len()]).any(has_crc)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Log;
+    use crate::{batches, voters};
+    use wire::metadata_records::{FeatureLevelRecord, MetadataRecord};
+
+    /// A control batch, and three others over several sectors.
+    fn file() -> Vec<u8> {
+        let end = |offset| LogEnd { epoch: 6, offset };
+        let level = FeatureLevelRecord { name: "x".repeat(500), feature_level: 1 };
+        let record = [MetadataRecord::FeatureLevelRecord(level)];
+        let others = (1..4).flat_map(|offset| batches::of_records(&record, end(offset)));
+        batches::of_control(&[voters::version()], end(0)).into_iter().chain(others).collect()
+    }
+
+    /// As a start reads it.
+    fn has_rotted(bytes: &[u8]) -> bool {
+        let mut log = Log::default();
+        let _ = log.append(&bytes[..with_true_epochs(bytes, log.begin())]);
+        let whole = log.bytes().len();
+        whole < bytes.len() && !is_torn(bytes, whole, log.end().offset)
+    }
+
+    #[test]
+    fn any_bit_that_flips_is_rot() {
+        let whole = file();
+        assert!(!has_rotted(&whole));
+        for bit in 0..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(has_rotted(&bytes), "byte {}, bit {}", bit / 8, bit % 8);
+        }
+    }
+
+    #[test]
+    fn no_write_that_ends_early_or_lacks_sectors_is_rot() {
+        let whole = file();
+        let write = RecordBatch::total_bytes(&whole).unwrap();
+        for end in write..=whole.len() {
+            for lost in 0..1 << whole.len().div_ceil(SECTOR_BYTES) {
+                let mut bytes = whole[..end].to_vec();
+                let is_lost = |at: &usize| lost & 1 << (at / SECTOR_BYTES) != 0;
+                (write..end).filter(is_lost).for_each(|at| bytes[at] = 0);
+                assert!(!has_rotted(&bytes), "up to {end}, without the sectors {lost:b}");
+            }
+        }
+    }
+}

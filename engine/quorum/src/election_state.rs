@@ -1,0 +1,175 @@
+//! What a controller keeps of itself, in a file of its own: whose it is, who votes, and what it has promised.
+
+use crate::files::{DiskError, failed};
+use crate::voters::{VoterAt, as_text, key};
+use model::{TopicId, crc32c};
+use raft::ElectionState;
+use runtime::fs;
+use runtime::random;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+const NAME: &str = "controller.json";
+/// The last field: the checksum of all bytes before this.
+const SEAL: &str = ",\n  \"crc32c\": ";
+
+/// Whether a controller has its log under this directory.
+#[must_use]
+pub fn has_log_in(dir: &Path) -> bool {
+    fs::list(&dir.join(crate::files::LOG_DIR))
+        .is_ok_and(|names| names.iter().any(|name| name == NAME))
+}
+
+/// See the file's first line.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeIdentity {
+    pub(crate) node_id: i32,
+    /// Tells this disk from another one that the node had.
+    #[serde(with = "as_text")]
+    pub(crate) directory_id: TopicId,
+    /// The cluster's; empty: it has found none yet.
+    pub(crate) cluster_id: String,
+    /// Who votes, as far as was known when this node, with any disk, was one of them last, or found the cluster.
+    pub(crate) voters: Vec<VoterAt>,
+    epoch: i32,
+    voted_for: Option<i32>,
+    /// The disk of whom it has voted for.
+    #[serde(default, with = "as_text")]
+    voted_for_directory_id: TopicId,
+    /// The log was whole up to here, and all of that is committed.
+    pub(crate) synced_to: i64,
+}
+
+/// An id that nobody has.
+pub(crate) fn fresh_id() -> TopicId {
+    let mut bytes = [0; 16];
+    bytes[..8].copy_from_slice(&random::seed().to_be_bytes());
+    bytes[8..].copy_from_slice(&random::seed().to_be_bytes());
+    TopicId::from_random(bytes)
+}
+
+impl NodeIdentity {
+    /// Of a node with a new disk.
+    pub(crate) fn new(node_id: i32) -> Self {
+        Self {
+            node_id,
+            directory_id: fresh_id(),
+            cluster_id: String::new(),
+            voters: Vec::new(),
+            epoch: 0,
+            voted_for: None,
+            voted_for_directory_id: TopicId::ZERO,
+            synced_to: 0,
+        }
+    }
+
+    pub(crate) fn kept(&self) -> ElectionState {
+        let voted_for = self.voted_for.map(|id| key(id, self.voted_for_directory_id));
+        ElectionState { epoch: self.epoch, voted_for }
+    }
+
+    pub(crate) fn keep(&mut self, kept: ElectionState) {
+        self.epoch = kept.epoch;
+        self.voted_for = kept.voted_for.map(|who| who.id.0);
+        let directory_id = kept.voted_for.map_or(0, |who| who.directory_id);
+        self.voted_for_directory_id = TopicId(directory_id.to_be_bytes());
+    }
+}
+
+fn path_in(dir: &Path) -> PathBuf {
+    dir.join(crate::files::LOG_DIR).join(NAME)
+}
+
+/// What a start finds.
+pub(crate) enum Read {
+    /// It is a new controller.
+    Nothing,
+    Known(NodeIdentity),
+    /// What is wrong with the file, and what it seems to say.
+    Damaged(String, Option<NodeIdentity>),
+}
+
+/// What was kept.
+///
+/// # Errors
+/// The file cannot be read, or is another node's.
+pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
+    match read_any(dir).await? {
+        // A controller that has never joined a cluster has made no promise under its old id.
+        Read::Known(read) if read.node_id != node_id && read.cluster_id.is_empty() => {
+            Ok(Read::Known(NodeIdentity { node_id, ..read }))
+        }
+        Read::Known(read) if read.node_id != node_id => Err(format!(
+            "{}: is of the controller with node.id={}, not {node_id}",
+            path_in(dir).display(),
+            read.node_id
+        )),
+        read => Ok(read),
+    }
+}
+
+/// The same, whichever node it is of.
+///
+/// # Errors
+/// The file cannot be read.
+pub(crate) async fn read_any(dir: &Path) -> Result<Read, String> {
+    let path = path_in(dir);
+    let bytes = match fs::read(&path).await {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Nothing),
+        Err(error) => return Err(format!("{}: read failed: {error}", path.display())),
+    };
+    let damaged = |why| {
+        let why = format!("{}: is damaged: {why}", path.display());
+        Read::Damaged(why, serde_json::from_slice(&bytes).ok())
+    };
+    Ok(decode(&bytes).map_or_else(damaged, Read::Known))
+}
+
+fn encode(identity: &NodeIdentity) -> String {
+    let text = serde_json::to_string_pretty(identity).expect("plain values");
+    sealed(text.strip_suffix("\n}").expect("an object"))
+}
+
+fn sealed(fields: &str) -> String {
+    format!("{fields}{SEAL}{}\n}}", crc32c::checksum(fields.as_bytes()))
+}
+
+fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
+    let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
+    // Earlier versions wrote none.
+    if text.rsplit_once(SEAL).is_some_and(|(fields, _)| sealed(fields) != text.trim_end()) {
+        return Err("its checksum does not fit".to_owned());
+    }
+    serde_json::from_str(text).map_err(|error| error.to_string())
+}
+
+/// Keeps it, durably.
+///
+/// # Errors
+/// The disk's.
+pub(crate) async fn write(dir: &Path, identity: &NodeIdentity) -> Result<(), DiskError> {
+    let path = path_in(dir);
+    let put = fs::replace(&path, encode(identity).as_bytes()).await;
+    put.map_err(|error| failed(&path, "write", &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_bit_that_flips_changes_a_promise() {
+        let kept =
+            NodeIdentity { epoch: 12, voted_for: Some(3), synced_to: 77, ..NodeIdentity::new(1) };
+        let whole = encode(&kept).into_bytes();
+        assert_eq!(decode(&whole).as_ref(), Ok(&kept));
+        assert_eq!(decode(&serde_json::to_vec_pretty(&kept).unwrap()).as_ref(), Ok(&kept));
+        for bit in 0..whole.len() * 8 {
+            let mut bytes = whole.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode(&bytes).ok().is_none_or(|read| read == kept), "bit {bit}");
+        }
+    }
+}

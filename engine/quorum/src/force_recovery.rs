@@ -1,0 +1,278 @@
+//! What is left when the majority of the controllers is gone for good: the log of one of them, and its way to decide alone.
+//!
+//! Nobody can know whether the others had committed more. So nothing here happens by itself: somebody who knows that they are
+//! gone has to say so.
+
+use crate::batches;
+use crate::election_state::{self, NodeIdentity, Read};
+use crate::files::{Files, LOG_DIR};
+use crate::log::Log;
+use crate::voters::{self, VoterAt};
+use controller::state::{NOBODY, State};
+use controller::{Controller, Defaults};
+use raft::{ElectionState, LogEnd};
+use runtime::{clock, fs};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use wire::control_records::{ControlRecord, LeaderChange};
+use wire::metadata_records::{MetadataRecord, PartitionRecord, ProducerIdsRecord};
+
+/// The lost voters may have used leader epochs and producer ids that this log does not know. Replicas would take two
+/// different logs with the same epoch for one, and a second producer with a used id would have its batches dropped as
+/// duplicates. A recovery therefore skips at least this many epochs, and as many blocks of producer ids.
+const SKIPPED_MIN: i32 = 50_000;
+const PRODUCER_IDS_PER_SKIP: i64 = 1 << 20;
+/// A batch of the recovery holds at most this many records.
+const RECORDS_PER_BATCH: usize = 2000;
+
+/// The number to skip. It depends on the time, so that two recoveries from copies of one log skip to different numbers.
+fn skipped(unix_ms: i64) -> i32 {
+    SKIPPED_MIN + (unix_ms / 1000).rem_euclid(i64::from(SKIPPED_MIN)) as i32
+}
+
+/// The records that skip leader epochs, partition epochs and producer ids, and fence the brokers of `stopped` in order.
+fn recovery_records(state: State, end: i64, stopped: &[i32], skip: i32) -> Vec<MetadataRecord> {
+    let mut controller = Controller::new(state, end, Defaults::offline(), 0, 1);
+    for id in stopped {
+        if let Some(epoch) = controller.state().brokers.get(id).map(|known| known.broker_epoch) {
+            controller.lose(*id, epoch);
+        }
+    }
+    let mut records = controller.take_written();
+    let state = controller.state();
+    let raise = |partition: &PartitionRecord| {
+        MetadataRecord::PartitionRecord(PartitionRecord {
+            leader_epoch: partition.leader_epoch.saturating_add(skip),
+            partition_epoch: partition.partition_epoch.saturating_add(skip),
+            ..partition.clone()
+        })
+    };
+    records.extend(state.topics.values().flat_map(|topic| topic.partitions.values()).map(raise));
+    let next_producer_id = state.next_producer_id + i64::from(skip) * PRODUCER_IDS_PER_SKIP;
+    let ids = ProducerIdsRecord { broker_id: NOBODY, broker_epoch: -1, next_producer_id };
+    records.push(MetadataRecord::ProducerIdsRecord(ids));
+    records
+}
+
+/// A controller that does not run.
+pub struct Survivor {
+    dir: PathBuf,
+    identity: NodeIdentity,
+    files: Files,
+    log: Log,
+    damage: Option<String>,
+}
+
+impl Survivor {
+    /// Opens what a controller has in its directory for metadata; as long as this is open it cannot start.
+    ///
+    /// # Errors
+    /// It runs, is none, or nothing of it is whole.
+    pub async fn open(dir: &Path) -> Result<Self, String> {
+        let (known, of_identity) = match election_state::read_any(dir).await? {
+            Read::Known(known) => (Some(known), None),
+            Read::Nothing => (None, None),
+            // Vote and voters are written anew; brokers would notice a wrong cluster.
+            Read::Damaged(why, Some(mut seems)) => {
+                seems.synced_to = 0;
+                (Some(seems), Some(why))
+            }
+            Read::Damaged(why, None) => return Err(why),
+        };
+        let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
+            format!(
+                "{}: no controller of a cluster was here; name its metadata.log.dir, or else the one of its log.dirs that has __cluster_metadata-0",
+                dir.display()
+            )
+        })?;
+        match Files::open(dir, identity.synced_to).await? {
+            (_, log, Some(why)) if log.end().offset == 0 => Err(why),
+            (files, log, damage) => {
+                let damage = damage.or(of_identity);
+                Ok(Self { dir: dir.to_owned(), identity, files, log, damage })
+            }
+        }
+    }
+
+    /// What has rotted, if anything: its log may have had more.
+    #[must_use]
+    pub fn damage(&self) -> Option<&str> {
+        self.damage.as_deref()
+    }
+
+    /// Its `node.id`.
+    #[must_use]
+    pub fn node_id(&self) -> i32 {
+        self.identity.node_id
+    }
+
+    /// The cluster's.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        &self.identity.cluster_id
+    }
+
+    /// Epoch and offset behind the last record that it has.
+    #[must_use]
+    pub fn end(&self) -> (i32, i64) {
+        let LogEnd { epoch, offset } = self.log.end();
+        (epoch, offset)
+    }
+
+    fn voters(&self) -> Vec<VoterAt> {
+        let said = self.log.voters_at(i64::MAX).map(|(_, voters)| voters.to_vec());
+        said.unwrap_or_else(|| self.identity.voters.clone())
+    }
+
+    /// The others that vote, by their ids, and HOST:PORT of each.
+    #[must_use]
+    pub fn others(&self) -> Vec<(i32, String)> {
+        // What is left of a damaged log may be from before they came.
+        let kept = self.identity.voters.iter().filter(|_| self.damage.is_some()).cloned();
+        let others =
+            self.voters().into_iter().chain(kept).filter(|voter| voter.id != self.node_id());
+        let others: BTreeSet<_> = others.map(|voter| (voter.id, voter.address())).collect();
+        others.into_iter().collect()
+    }
+
+    /// Moves the log and the vote to the directory's quarantine, so that the controller starts as a new replica.
+    /// Returns the new path.
+    ///
+    /// # Errors
+    /// The rename or a sync failed.
+    pub async fn retire(self) -> Result<PathBuf, String> {
+        let quarantine = self.dir.join("quarantine");
+        let to = quarantine.join(format!("{LOG_DIR}.{}", clock::unix_ms()));
+        let moved = async {
+            fs::create_dir_all(&quarantine)?;
+            fs::rename(&self.dir.join(LOG_DIR), &to)?;
+            fs::sync_dir(&quarantine).await?;
+            fs::sync_dir(&self.dir).await
+        };
+        moved.await.map_err(|error| format!("{}: {error}", to.display()))?;
+        Ok(to)
+    }
+
+    /// Has it be the only one that votes, from its next start on.
+    ///
+    /// # Errors
+    /// The disk's: it can be tried again.
+    pub async fn decide_alone(mut self) -> Result<(), String> {
+        let me = voters::key(self.node_id(), self.identity.directory_id);
+        let known = self.voters().into_iter().find(|voter| voter.id == self.node_id());
+        // Where it is it says itself when it starts.
+        let known = known.unwrap_or_else(|| VoterAt {
+            id: self.node_id(),
+            directory_id: self.identity.directory_id,
+            host: "localhost".to_owned(),
+            port: 0,
+        });
+        let alone = vec![VoterAt { directory_id: self.identity.directory_id, ..known }];
+        let skip = skipped(clock::unix_ms());
+        let epoch = self.identity.kept().epoch.max(self.log.end().epoch).saturating_add(skip);
+        let from = self.log.bytes().len();
+        // The survivor's own broker is fenced first, so it does not count as the last replica that had every record.
+        let others = self.others().into_iter().map(|(id, _)| id);
+        let stopped: Vec<i32> = std::iter::once(self.node_id()).chain(others).collect();
+        let state = self.log.state_at(i64::MAX)?;
+        // An epoch starts with a control batch.
+        let change = LeaderChange { leader_id: self.node_id(), ..LeaderChange::default() };
+        let start = LogEnd { epoch, offset: self.log.end().offset };
+        self.log.append(&batches::of_control(&[ControlRecord::LeaderChange(change)], start))?;
+        if !state.features.is_empty() {
+            let records = recovery_records(state, self.log.end().offset, &stopped, skip);
+            for records in records.chunks(RECORDS_PER_BATCH) {
+                self.log.append(&batches::of_records(records, self.log.end()))?;
+            }
+        }
+        // The new voter set comes last: a log that a crash has torn must not decide alone with old epochs.
+        let mut said = vec![voters::record(&alone, "CONTROLLER")];
+        if self.log.voters_at(i64::MAX).is_none() {
+            said.insert(0, voters::version());
+        }
+        self.log.append(&batches::of_control(&said, self.log.end()))?;
+        let snapshot = self.log.snapshot.clone();
+        self.files.write(snapshot.as_deref(), from, &self.log.bytes()[from..]).await?;
+        self.identity.voters = alone;
+        self.identity.keep(ElectionState { epoch, voted_for: Some(me) });
+        self.identity.synced_to = self.log.end().offset;
+        Ok(election_state::write(&self.dir, &self.identity).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime};
+
+    #[test]
+    fn who_has_rotted_knows_all_who_may_vote_and_can_go_on_alone() {
+        let (disk, dir) = (Disk::default(), Path::new("/m"));
+        let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
+        let body = async {
+            let mut identity = NodeIdentity::new(1);
+            let at = |id| VoterAt {
+                id,
+                directory_id: identity.directory_id,
+                host: "h".to_owned(),
+                port: 1,
+            };
+            let said = |voters: &[VoterAt], offset| {
+                batches::of_control(&[voters::record(voters, "C")], LogEnd { epoch: 1, offset })
+            };
+            let (alone, both) = (said(&[at(1)], 0), said(&[at(1), at(2)], 1));
+            (identity.voters, identity.cluster_id) = (vec![at(1), at(2)], "c".to_owned());
+            let (mut files, ..) = Files::open(dir, 0).await.unwrap();
+            assert!(files.write(None, 0, &[&alone[..], &both].concat()).await.is_ok());
+            assert!(election_state::write(dir, &identity).await.is_ok());
+            drop(files);
+            let file = |name| dir.join(LOG_DIR).join(name);
+            disk.flip_bit(&file("00000000000000000000.log"), alone.len() as u64 + 70, 0);
+            let text = fs::read(&file("controller.json")).await.unwrap();
+            disk.flip_bit(&file("controller.json"), text.len() as u64 - 3, 0);
+            let survivor = Survivor::open(dir).await.unwrap();
+            assert_eq!((survivor.end(), survivor.others()), ((1, 1), vec![(2, "h:1".to_owned())]));
+            survivor.decide_alone().await.unwrap();
+            let survivor = Survivor::open(dir).await.unwrap();
+            assert_eq!((survivor.damage(), survivor.others()), (None, Vec::new()));
+            assert!(survivor.end().0 > SKIPPED_MIN, "{:?}", survivor.end());
+        };
+        machine.block_on(body).unwrap();
+    }
+
+    #[test]
+    fn a_recovery_skips_epochs_and_producer_ids_and_takes_partitions_offline() {
+        use wire::metadata_records::{RegisterBrokerRecord, TopicRecord};
+        let topic_id = model::TopicId([1; 16]);
+        let broker = |broker_id| {
+            let record = RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() };
+            MetadataRecord::RegisterBrokerRecord(record)
+        };
+        let (replicas, isr) = (vec![1, 2, 3], vec![1, 2, 3]);
+        let partition = PartitionRecord {
+            topic_id,
+            partition_id: 0,
+            replicas,
+            isr,
+            leader: 1,
+            ..PartitionRecord::default()
+        };
+        let mut controller = Controller::new(State::default(), 0, Defaults::offline(), 0, 1);
+        controller.begin_with([1, 2, 3].map(broker).into());
+        controller.begin_with(vec![
+            MetadataRecord::TopicRecord(TopicRecord { name: "t".to_owned(), topic_id }),
+            MetadataRecord::PartitionRecord(partition),
+        ]);
+        let mut state = controller.state().clone();
+        for record in recovery_records(state.clone(), 20, &[3, 1, 2], skipped(0)) {
+            state.apply(record).unwrap();
+        }
+        let after = &state.topics[&topic_id].partitions[&0];
+        assert!(after.leader_epoch.min(after.partition_epoch) >= SKIPPED_MIN, "{after:?}");
+        assert!(state.next_producer_id >= 1 << 32);
+        assert_eq!(after.leader, NOBODY);
+        assert!(!after.eligible_leader_replicas.iter().flatten().any(|id| *id == 3), "{after:?}");
+        assert_ne!(skipped(0), skipped(60_000));
+    }
+}

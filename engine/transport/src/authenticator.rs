@@ -1,0 +1,442 @@
+//! A connection until its client has said who it is (KIP-43, KIP-152), and again when its login ends (KIP-368).
+
+use auth::Identity;
+use auth::sasl_server::{Mechanism, Mechanisms, SaslServer, Step};
+use auth::scram::{Credential, Hash};
+use model::ErrorCode;
+use runtime::clock::{self, Nanos};
+use runtime::random;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use wire::frame::{PREFIX_BYTES, frame_bytes};
+use wire::header::{RequestHeader, begin_response, finish_frame};
+use wire::messages::{
+    Message, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use wire::{ApiKey, WireError};
+
+/// The default of `sasl.server.max.receive.size`.
+const UNAUTHENTICATED_BYTES_MAX: usize = 512 * 1024;
+/// A connection that has not authenticated within this time is closed.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The limits of SASL authentication on one listener.
+#[derive(Clone, Copy)]
+pub(crate) struct LoginLimits {
+    /// The session lifetime of each of `Mechanism::ALL`. 0 means that sessions do not expire.
+    session_ms: [u64; Mechanism::ALL.len()],
+    frame_bytes_max: usize,
+}
+
+impl LoginLimits {
+    pub(crate) fn of(settings: &BTreeMap<String, String>) -> Self {
+        const REAUTH: &str = "connections.max.reauth.ms";
+        let number = |name: &str| settings.get(name).and_then(|text| text.parse::<u64>().ok());
+        let session_ms = Mechanism::ALL.map(|mechanism| {
+            let own = number(&format!("{}.{REAUTH}", mechanism.name().to_lowercase()));
+            // The cap of 34 years keeps the expiry within the clock's range.
+            own.or(number(REAUTH)).unwrap_or(0).min(1 << 40)
+        });
+        let bytes = number("sasl.server.max.receive.size").map(|bytes| bytes as usize);
+        Self { session_ms, frame_bytes_max: bytes.unwrap_or(UNAUTHENTICATED_BYTES_MAX) }
+    }
+
+    fn session(&self, mechanism: Mechanism) -> Option<Duration> {
+        let mut lifetimes = Mechanism::ALL.into_iter().zip(self.session_ms);
+        let (_, ms) = lifetimes.find(|(one, ms)| *one == mechanism && *ms > 0)?;
+        Some(Duration::from_millis(ms))
+    }
+}
+
+/// See the file's first line.
+pub struct Login {
+    /// `None`: nobody has to log in here.
+    sasl: Option<Arc<Mechanisms>>,
+    limits: LoginLimits,
+    opened_at: Nanos,
+    /// The version of the last ApiVersions request before authentication.
+    api_versions: Option<i16>,
+    who: Arc<Identity>,
+    state: State,
+    /// The mechanism by which it logged in, and when that ends.
+    known: Option<(Mechanism, Option<Nanos>)>,
+}
+
+enum State {
+    Idle,
+    /// `is_bare`: its messages come without a request around them, as by clients of before Kafka 1.0.
+    Proving {
+        proof: SaslServer,
+        is_bare: bool,
+    },
+}
+
+/// What becomes of a frame.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Turn {
+    /// It is a request as any other.
+    Passes,
+    /// It was part of a login: to be answered with this frame.
+    Answered(Vec<u8>),
+    /// The same, and then the connection is to end, because of this.
+    Refused(Vec<u8>, String),
+}
+
+impl Login {
+    /// Starts a connection. Without `sasl`, the client need not authenticate.
+    pub(crate) fn new(sasl: Option<Arc<Mechanisms>>, limits: LoginLimits, who: Identity) -> Self {
+        let (opened_at, who) = (clock::now(), Arc::new(who));
+        Self { sasl, limits, opened_at, api_versions: None, who, state: State::Idle, known: None }
+    }
+
+    /// The time by which the client must have authenticated, until it has.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Nanos> {
+        (!self.is_known()).then(|| self.opened_at + AUTHENTICATION_TIMEOUT)
+    }
+
+    /// Who it is; before a login nobody in particular.
+    #[must_use]
+    pub fn who(&self) -> &Arc<Identity> {
+        &self.who
+    }
+
+    /// Whether it has said who it is, or need not.
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        self.sasl.is_none() || self.known.is_some()
+    }
+
+    /// Bytes of the frame at the front, as `wire::frame::frame_bytes`: who is not known may not send much.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn frame_bytes(&self, bytes: &[u8], max: usize) -> Result<Option<usize>, WireError> {
+        if self.is_known() {
+            return frame_bytes(bytes, max);
+        }
+        if let State::Proving { is_bare: true, .. } = self.state {
+            let Some(prefix) = bytes.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
+            let length = i32::from_be_bytes(*prefix);
+            let found =
+                usize::try_from(length).ok().filter(|found| *found <= self.limits.frame_bytes_max);
+            return found
+                .map(|found| Some(found + PREFIX_BYTES))
+                .ok_or(WireError::FrameLength(length));
+        }
+        frame_bytes(bytes, max.min(self.limits.frame_bytes_max))
+    }
+
+    /// Looks at a frame's payload, before it is taken for a request. `credential` finds what is known of a user.
+    ///
+    /// # Errors
+    /// Why the connection is to end without an answer.
+    pub fn on_frame(
+        &mut self,
+        payload: &[u8],
+        credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+    ) -> Result<Turn, String> {
+        let Some(sasl) = self.sasl.clone() else { return Ok(Turn::Passes) };
+        if let State::Proving { is_bare: true, .. } = self.state {
+            return Ok(self.on_bare(payload, &sasl, credential));
+        }
+        let code = payload.first_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
+        let is_of_login =
+            [ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16].contains(&code);
+        if code == ApiKey::ApiVersions as i16 && self.known.is_none() {
+            return self.check_api_versions(payload).map(|()| Turn::Passes);
+        }
+        if !is_of_login {
+            return self.check_other(ApiKey::from_code(code)).map(|()| Turn::Passes);
+        }
+        let malformed = |error: WireError| error.to_string();
+        let (key, header, mut body) = RequestHeader::read(payload).map_err(malformed)?;
+        let (version, id) = (header.version, header.correlation_id);
+        if key == ApiKey::SaslHandshake {
+            let asked =
+                SaslHandshakeRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
+            let (error, why) = self.choose(&asked.mechanism, &sasl, version == 0);
+            let mechanisms = sasl.served.iter().map(|one| one.name().to_owned()).collect();
+            let answer = SaslHandshakeResponse { error_code: error.code(), mechanisms };
+            let frame = framed(&answer, version, id);
+            return Ok(why.map_or_else(
+                || Turn::Answered(frame.clone()),
+                |why| Turn::Refused(frame.clone(), why),
+            ));
+        }
+        let asked =
+            SaslAuthenticateRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
+        let (answer, why) = match self.prove(&asked.auth_bytes, &sasl, credential) {
+            Ok(auth_bytes) => {
+                let lifetime = self.known.and_then(|(mechanism, _)| self.limits.session(mechanism));
+                let lifetime = lifetime.filter(|_| matches!(self.state, State::Idle));
+                let session_lifetime_ms = lifetime.map_or(0, |lasts| lasts.as_millis() as i64);
+                (
+                    SaslAuthenticateResponse {
+                        auth_bytes,
+                        session_lifetime_ms,
+                        ..Default::default()
+                    },
+                    None,
+                )
+            }
+            Err((error, why)) => {
+                let (error_code, error_message) = (error.code(), Some(why.clone()));
+                (
+                    SaslAuthenticateResponse { error_code, error_message, ..Default::default() },
+                    Some(why),
+                )
+            }
+        };
+        let frame = framed(&answer, version, id);
+        Ok(match why {
+            None => Turn::Answered(frame),
+            Some(why) => Turn::Refused(frame, why),
+        })
+    }
+
+    /// Before authentication, a client may repeat ApiVersions only to fall back to an older version.
+    fn check_api_versions(&mut self, payload: &[u8]) -> Result<(), String> {
+        let version = payload.first_chunk().map_or(0, |[_, _, a, b]| i16::from_be_bytes([*a, *b]));
+        let newest = ApiKey::ApiVersions.api().version_max;
+        match self.api_versions.replace(version) {
+            Some(previous) if previous <= newest || version > newest => {
+                Err("the client repeated ApiVersions before it authenticated".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a request that is no part of a login may pass.
+    fn check_other(&self, key: Option<ApiKey>) -> Result<(), String> {
+        let ends_at = self.known.map(|(_, ends_at)| ends_at);
+        match ends_at {
+            _ if key == Some(ApiKey::ApiVersions) => Ok(()),
+            None => Err("it asks for something before it has logged in".to_owned()),
+            Some(Some(at)) if clock::now() >= at => {
+                Err("its login has ended, and it has not logged in again".to_owned())
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// A message of a mechanism as it is: answered in the same way, or not at all.
+    fn on_bare(
+        &mut self,
+        message: &[u8],
+        sasl: &Mechanisms,
+        credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+    ) -> Turn {
+        match self.prove(message, sasl, credential) {
+            Ok(answer) => {
+                let mut frame = (answer.len() as u32).to_be_bytes().to_vec();
+                frame.extend_from_slice(&answer);
+                Turn::Answered(frame)
+            }
+            Err((_, why)) => Turn::Refused(Vec::new(), why),
+        }
+    }
+
+    /// The client wants to log in by this mechanism. Beside the error why the connection is to end, if it is.
+    fn choose(
+        &mut self,
+        name: &str,
+        sasl: &Mechanisms,
+        is_bare: bool,
+    ) -> (ErrorCode, Option<String>) {
+        let wanted = Mechanism::named(name).filter(|wanted| sasl.served.contains(wanted));
+        let Some(wanted) = wanted else {
+            return (
+                ErrorCode::UnsupportedSaslMechanism,
+                Some(format!("it wants to log in by {:?}", format!("{name:.40}"))),
+            );
+        };
+        match self.known {
+            None if matches!(self.state, State::Proving { .. }) => {
+                let why = "it names a mechanism twice, and does not log in".to_owned();
+                return (ErrorCode::IllegalSaslState, Some(why));
+            }
+            // Nobody has to log in again here.
+            Some((_, None)) => return (ErrorCode::IllegalSaslState, None),
+            Some((before, _)) if before != wanted => {
+                let why = format!("it logged in by {} before, and now wants {name}", before.name());
+                return (ErrorCode::IllegalSaslState, Some(why));
+            }
+            _ => {}
+        }
+        self.state = State::Proving { proof: SaslServer::new(wanted), is_bare };
+        (ErrorCode::None, None)
+    }
+
+    fn prove(
+        &mut self,
+        message: &[u8],
+        sasl: &Mechanisms,
+        credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+    ) -> Result<Vec<u8>, (ErrorCode, String)> {
+        let State::Proving { proof, .. } = &mut self.state else {
+            let why = "a SaslHandshake that names a mechanism comes first";
+            return Err((ErrorCode::IllegalSaslState, why.to_owned()));
+        };
+        let failed = |why| (ErrorCode::SaslAuthenticationFailed, why);
+        let nonce = format!("{:016x}{:016x}", random::seed(), random::seed());
+        match proof.step(message, sasl, credential, &nonce).map_err(failed)? {
+            Step::Answer(answer) => Ok(answer),
+            Step::Proved(answer, user) => {
+                let principal = format!("User:{user}");
+                if self.known.is_some() && self.who.principal != principal {
+                    let why =
+                        format!("it was {} before, and is {principal} now", self.who.principal);
+                    return Err(failed(why));
+                }
+                let session = self.limits.session(proof.mechanism());
+                self.known = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
+                self.who = Arc::new(Identity { principal, host: self.who.host.clone() });
+                self.state = State::Idle;
+                Ok(answer)
+            }
+        }
+    }
+}
+
+fn framed<M: Message>(answer: &M, version: i16, correlation_id: i32) -> Vec<u8> {
+    let mut out = Vec::new();
+    begin_response(&mut out, M::KEY, version, correlation_id);
+    answer.encode(&mut out, version);
+    finish_frame(&mut out, 0, 0);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime, timer};
+    use wire::header::{begin_request, read_response_header};
+    use wire::messages::{ApiVersionsRequest, MetadataRequest};
+
+    fn login(lasts_ms: u64) -> Login {
+        let passwords = [("a", "x"), ("b", "y")].map(|(user, word)| (user.into(), word.into()));
+        let served = vec![Mechanism::Plain, Mechanism::Scram(Hash::Sha256)];
+        let sasl = Mechanisms { served, passwords: passwords.into(), secret: vec![1] };
+        let reauth = [("plain.", lasts_ms), ("", 7)];
+        let reauth =
+            reauth.map(|(of, ms)| (format!("{of}connections.max.reauth.ms"), ms.to_string()));
+        let who = Identity { principal: auth::ANONYMOUS.to_owned(), host: "h".to_owned() };
+        Login::new(Some(Arc::new(sasl)), LoginLimits::of(&reauth.into()), who)
+    }
+
+    fn ask<M: Message>(login: &mut Login, request: &M, version: i16) -> Result<Turn, String> {
+        let mut out = Vec::new();
+        begin_request(&mut out, M::KEY, version, 7, "c");
+        request.encode(&mut out, version);
+        login.on_frame(&out[PREFIX_BYTES..], |_, _| None)
+    }
+
+    fn answer<M: Message>(turn: &Result<Turn, String>, version: i16) -> M {
+        let (Ok(Turn::Answered(frame)) | Ok(Turn::Refused(frame, _))) = turn else {
+            panic!("{turn:?} is no answer")
+        };
+        let (id, mut body) = read_response_header(&frame[4..], M::KEY, version).unwrap();
+        assert_eq!(id, 7);
+        M::decode(&mut body, version).unwrap()
+    }
+
+    fn handshake(login: &mut Login, mechanism: &str, version: i16) -> i16 {
+        let asked = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        answer::<SaslHandshakeResponse>(&ask(login, &asked, version), version).error_code
+    }
+
+    fn authenticate(login: &mut Login, message: &[u8]) -> SaslAuthenticateResponse {
+        let asked = SaslAuthenticateRequest { auth_bytes: message.to_vec() };
+        answer(&ask(login, &asked, 2), 2)
+    }
+
+    fn in_twin(body: impl Future<Output = ()>) {
+        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        twin.block_on(body).expect("no power cut");
+    }
+
+    #[test]
+    fn nothing_is_served_before_a_login_but_versions() {
+        in_twin(async {
+            let mut login = login(0);
+            for (version, passes) in [(99, true), (3, true), (3, false)] {
+                let turn = ask(&mut login, &ApiVersionsRequest::default(), version);
+                assert_eq!(turn.is_ok(), passes);
+            }
+            assert!(login.deadline().is_some());
+            assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
+            assert_eq!(authenticate(&mut login, b"\0a\0x").error_code, 34, "no handshake");
+            assert_eq!(handshake(&mut login, "GSSAPI", 1), 33);
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
+            let large = (UNAUTHENTICATED_BYTES_MAX as u32 + 1).to_be_bytes();
+            assert!(login.frame_bytes(&large, 100 << 20).is_err());
+            let told = authenticate(&mut login, b"\0a\0x");
+            assert_eq!((told.error_code, told.session_lifetime_ms), (0, 0));
+            assert_eq!((&*login.who().principal, login.deadline()), ("User:a", None));
+            assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
+            assert!(login.frame_bytes(&large, 100 << 20).is_ok());
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 34, "once is enough");
+        });
+    }
+
+    #[test]
+    fn a_stranger_has_one_handshake() {
+        in_twin(async {
+            let mut login = login(0);
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
+            for mechanism in ["PLAIN".to_owned(), "x".repeat(30_000)] {
+                let turn = ask(&mut login, &SaslHandshakeRequest { mechanism }, 1);
+                assert!(matches!(&turn, Ok(Turn::Refused(_, why)) if why.len() < 100), "{turn:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn a_wrong_password_ends_the_connection() {
+        in_twin(async {
+            let mut login = login(0);
+            handshake(&mut login, "PLAIN", 1);
+            let asked = SaslAuthenticateRequest { auth_bytes: b"\0a\0y".to_vec() };
+            let turn = ask(&mut login, &asked, 2);
+            assert!(matches!(&turn, Ok(Turn::Refused(..))), "{turn:?}");
+            assert_eq!(answer::<SaslAuthenticateResponse>(&turn, 2).error_code, 58);
+            assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
+        });
+    }
+
+    #[test]
+    fn old_clients_send_their_messages_bare() {
+        in_twin(async {
+            let mut login = login(0);
+            assert_eq!(handshake(&mut login, "PLAIN", 0), 0);
+            assert_eq!(login.frame_bytes(&[0, 0, 0, 4], 100), Ok(Some(8)));
+            let turn = login.on_frame(b"\0a\0x", |_, _| None);
+            assert_eq!(turn, Ok(Turn::Answered(vec![0; 4])));
+            assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
+        });
+    }
+
+    #[test]
+    fn a_login_ends_unless_the_same_user_logs_in_again() {
+        in_twin(async {
+            let mut login = login(1000);
+            handshake(&mut login, "PLAIN", 1);
+            assert_eq!(authenticate(&mut login, b"\0a\0x").session_lifetime_ms, 1000);
+            timer::sleep(Duration::from_millis(900)).await;
+            assert_eq!(handshake(&mut login, "SCRAM-SHA-256", 1), 34);
+            assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
+            assert_eq!(authenticate(&mut login, b"\0b\0y").error_code, 58, "somebody else");
+            handshake(&mut login, "PLAIN", 1);
+            assert_eq!(authenticate(&mut login, b"\0a\0x").error_code, 0);
+            timer::sleep(Duration::from_millis(900)).await;
+            assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
+            timer::sleep(Duration::from_millis(200)).await;
+            assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
+            assert_eq!(ask(&mut login, &ApiVersionsRequest::default(), 3), Ok(Turn::Passes));
+        });
+    }
+}

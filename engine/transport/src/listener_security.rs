@@ -1,0 +1,182 @@
+//! How a listener lets clients in: its protocol, its certificate, and how they say who they are.
+
+use crate::authenticator::{Login, LoginLimits};
+use crate::names::{NameRules, owner_of};
+use crate::tls::server_config;
+use crate::{Protocol, Reloadable, Stream};
+use auth::jaas::Login as Jaas;
+use auth::sasl_server::{Mechanism, Mechanisms};
+use auth::{ANONYMOUS, Identity};
+use runtime::receive_buffer::ReceivePool;
+use runtime::socket::Socket;
+use runtime::{clock, random, timer};
+use rustls::{ServerConfig, ServerConnection};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Who has not shaken hands by then goes.
+const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+
+/// See the file's first line.
+#[derive(Clone)]
+pub struct ListenerSecurity {
+    /// What it speaks.
+    pub protocol: Protocol,
+    tls: Option<Arc<Reloadable<ServerConfig>>>,
+    names: NameRules,
+    /// What it knows of those who log in.
+    sasl: Option<Arc<Mechanisms>>,
+    limits: LoginLimits,
+    /// Who gives a wrong password hears of it after so long.
+    pub refuses_after: Duration,
+    /// Is told why a new certificate is not taken up.
+    tell: fn(&str),
+}
+
+impl std::fmt::Debug for ListenerSecurity {
+    /// Without what is secret.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {:?}", self.protocol.name(), self.sasl)
+    }
+}
+
+impl ListenerSecurity {
+    /// One for this protocol, as the listener's properties say. `tell` is told what is wrong with a new certificate.
+    ///
+    /// # Errors
+    /// The property that is wrong, and what was expected.
+    pub fn new(
+        protocol: Protocol,
+        properties: &BTreeMap<String, String>,
+        tell: fn(&str),
+    ) -> Result<Self, String> {
+        let text = |name: &str| properties.get(name).map_or("", String::as_str);
+        let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
+        let sasl = protocol.has_sasl().then(|| mechanisms(properties)).transpose()?;
+        let tls = protocol.has_tls().then(|| Reloadable::new(properties, server_config));
+        Ok(Self {
+            protocol,
+            tls: tls.transpose()?.map(Arc::new),
+            tell,
+            names: NameRules::read(text("ssl.principal.mapping.rules"))?,
+            sasl: sasl.map(Arc::new),
+            limits: LoginLimits::of(properties),
+            refuses_after: ms("connection.failed.authentication.delay.ms"),
+        })
+    }
+
+    /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
+    ///
+    /// # Errors
+    /// The cause of the failure, or `None` if the peer closed the connection, as a port probe does.
+    pub async fn open(
+        &self,
+        socket: Rc<Socket>,
+        pool: &Rc<RefCell<ReceivePool>>,
+    ) -> Result<(Stream, Login), Option<String>> {
+        let host = socket.peer_address().map(|peer| peer.ip().to_canonical().to_string());
+        let stream = match &self.tls {
+            None => Stream::plain(socket),
+            Some(config) => {
+                let session = ServerConnection::new(config.now(self.tell));
+                let session = session.map_err(|error| error.to_string())?;
+                let shaking = Stream::within_tls(socket, session.into(), Rc::clone(pool));
+                let shaken = timer::before(Some(clock::now() + HANDSHAKE_WITHIN), shaking).await;
+                let seconds = HANDSHAKE_WITHIN.as_secs();
+                let shaken =
+                    shaken.ok_or_else(|| format!("no TLS handshake within {seconds} s"))?;
+                shaken.map_err(|error| {
+                    let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
+                    (!closed.contains(&error.kind())).then(|| format!("no TLS handshake: {error}"))
+                })?
+            }
+        };
+        // With SASL it is whoever logs in.
+        let certificate = stream.certificate().filter(|_| !self.protocol.has_sasl());
+        let principal = match certificate {
+            None => ANONYMOUS.to_owned(),
+            Some(certificate) => format!("User:{}", self.names.name(&owner_of(&certificate)?)?),
+        };
+        let who = Identity { principal, host: host.unwrap_or_default() };
+        Ok((stream, Login::new(self.sasl.clone(), self.limits, who)))
+    }
+}
+
+/// What a listener knows of those who log in.
+fn mechanisms(properties: &BTreeMap<String, String>) -> Result<Mechanisms, String> {
+    let name = "sasl.enabled.mechanisms";
+    let enabled = properties.get(name).map_or("", String::as_str);
+    let known = || Mechanism::ALL.map(Mechanism::name).join(", ");
+    let mut found = Mechanisms::default();
+    for one in enabled.split(',').map(str::trim).filter(|one| !one.is_empty()) {
+        let mechanism = Mechanism::named(one);
+        found.served.push(
+            mechanism.ok_or_else(|| format!("{name}: {one} is not served, but {}", known()))?,
+        );
+    }
+    if found.served.is_empty() {
+        return Err(format!("a listener with SASL needs {name}: one or more of {}", known()));
+    }
+    if found.served.contains(&Mechanism::Plain) {
+        let jaas = jaas_of(properties, Mechanism::Plain.name())?.ok_or(
+            "PLAIN has no users; set listener.name.NAME.plain.sasl.jaas.config=org.apache.kafka.common.security\
+             .plain.PlainLoginModule required user_alice=\"PASSWORD\"; or name a JAAS file with a KafkaServer \
+             section in java.security.auth.login.config",
+        )?;
+        let users = jaas.options.into_iter();
+        let named =
+            users.filter_map(|(name, word)| Some((name.strip_prefix("user_")?.to_owned(), word)));
+        found.passwords = named.collect();
+    }
+    found.secret = [random::seed(), random::seed()].map(u64::to_be_bytes).concat();
+    Ok(found)
+}
+
+/// What a listener's properties say of a mechanism.
+///
+/// # Errors
+/// It is no login module's line.
+pub fn jaas_of(
+    properties: &BTreeMap<String, String>,
+    mechanism: &str,
+) -> Result<Option<Jaas>, String> {
+    let own = format!("{}.sasl.jaas.config", mechanism.to_lowercase());
+    let text = properties.get(&own).or_else(|| properties.get("sasl.jaas.config"));
+    text.filter(|text| !text.is_empty()).map(|text| Jaas::read(text)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn door(protocol: Protocol, text: &[(&str, &str)]) -> Result<ListenerSecurity, String> {
+        let of = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+        ListenerSecurity::new(protocol, &text.iter().map(of).collect(), |_| ())
+    }
+
+    #[test]
+    fn what_is_missing_is_named() {
+        let plain = ("sasl.enabled.mechanisms", "PLAIN");
+        for (protocol, text, said) in [
+            (Protocol::Ssl, &[][..], "ssl.keystore.location"),
+            (Protocol::Ssl, &[("ssl.keystore.location", "/nope")], "/nope"),
+            (Protocol::SaslPlaintext, &[], "sasl.enabled.mechanisms"),
+            (Protocol::SaslPlaintext, &[("sasl.enabled.mechanisms", "GSSAPI")], "GSSAPI"),
+            (Protocol::SaslPlaintext, &[plain], "user_alice"),
+            (Protocol::SaslPlaintext, &[plain, ("plain.sasl.jaas.config", "x")], "jaas"),
+            (Protocol::Plaintext, &[("ssl.principal.mapping.rules", "x")], "mapping.rules"),
+        ] {
+            let why = door(protocol, text).unwrap_err();
+            assert!(why.contains(said), "{why}");
+        }
+        let jaas =
+            ("sasl.jaas.config", "a.PlainLoginModule required username=x user_alice=secret;");
+        let open = door(Protocol::SaslPlaintext, &[plain, jaas]).unwrap();
+        assert_eq!(open.sasl.as_ref().unwrap().passwords["alice"], "secret");
+        assert!(!format!("{open:?}").contains("secret"));
+    }
+}

@@ -1,0 +1,128 @@
+//! What was made of files, and is made anew when they change: certificates end while a program runs.
+
+use crate::ssl_settings::LOCATIONS;
+use runtime::clock::{self, Nanos};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+/// The files are looked at so often, when somebody needs what was made of them.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+
+/// Makes it.
+type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
+/// When files were changed last, and how long they are.
+type Stamp = Vec<Option<(SystemTime, u64)>>;
+
+/// See the file's first line.
+pub struct Reloadable<T> {
+    properties: BTreeMap<String, String>,
+    make: Make<T>,
+    first: Version<T>,
+}
+
+/// One after the other, never taken back: threads share them without a lock. There are few, for a certificate lasts for weeks.
+struct Version<T> {
+    value: Arc<T>,
+    stamp: Stamp,
+    looked_at: AtomicU64,
+    next: OnceLock<Box<Self>>,
+}
+
+impl<T> Version<T> {
+    fn new(value: Arc<T>, stamp: Stamp) -> Self {
+        Self { value, stamp, looked_at: clock::now().0.into(), next: OnceLock::new() }
+    }
+}
+
+fn stamp_of(properties: &BTreeMap<String, String>) -> Stamp {
+    let files = LOCATIONS.iter().filter_map(|name| properties.get(*name));
+    let stamp = |file: &String| {
+        let found = std::fs::metadata(PathBuf::from(file)).ok()?;
+        Some((found.modified().ok()?, found.len()))
+    };
+    files.filter(|file| !file.is_empty()).map(stamp).collect()
+}
+
+impl<T> Reloadable<T> {
+    /// Makes it for the first time.
+    ///
+    /// # Errors
+    /// As `make` says.
+    pub fn new(properties: &BTreeMap<String, String>, make: Make<T>) -> Result<Self, String> {
+        // Before it is read: what changes meanwhile is noticed.
+        let stamp = stamp_of(properties);
+        let first = Version::new(make(properties)?, stamp);
+        Ok(Self { properties: properties.clone(), make, first })
+    }
+
+    /// What there is now. If it cannot be made anew the last one goes on, and `tell` is told why.
+    pub fn now(&self, tell: impl FnOnce(&str)) -> Arc<T> {
+        let mut last = &self.first;
+        while let Some(next) = last.next.get() {
+            last = next;
+        }
+        let (now, looked_at) = (clock::now(), last.looked_at.load(Ordering::Relaxed));
+        if now < Nanos(looked_at) + LOOK_EVERY {
+            return Arc::clone(&last.value);
+        }
+        last.looked_at.store(now.0, Ordering::Relaxed);
+        let stamp = stamp_of(&self.properties);
+        if stamp == last.stamp {
+            return Arc::clone(&last.value);
+        }
+        match (self.make)(&self.properties) {
+            Ok(value) => {
+                let next = last.next.get_or_init(|| Box::new(Version::new(value, stamp)));
+                Arc::clone(&next.value)
+            }
+            Err(why) => {
+                tell(&why);
+                Arc::clone(&last.value)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use runtime::simulated::{Disk, Simulation};
+    use runtime::{Io, Runtime, timer};
+
+    fn read(properties: &BTreeMap<String, String>) -> Result<Arc<String>, String> {
+        let text = std::fs::read_to_string(&properties["ssl.keystore.location"]);
+        let text = text.map_err(|error| error.to_string())?;
+        if text.is_empty() { Err("it is empty".to_owned()) } else { Ok(Arc::new(text)) }
+    }
+
+    #[test]
+    fn a_file_that_changes_is_read_again_and_a_bad_one_changes_nothing() {
+        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "renewed").unwrap();
+        let file = dir.path().join("file");
+        let twin = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
+        let done = twin.block_on(async {
+            std::fs::write(&file, "one").unwrap();
+            let name = ("ssl.keystore.location".to_owned(), file.display().to_string());
+            let renewed = Reloadable::new(&BTreeMap::from([name]), read).unwrap();
+            let mut told = Vec::new();
+            let mut now = |renewed: &Reloadable<String>| {
+                renewed.now(|why| told.push(why.to_owned())).to_string()
+            };
+            std::fs::write(&file, "three").unwrap();
+            assert_eq!(now(&renewed), "one", "it is not looked at each time");
+            timer::sleep(LOOK_EVERY).await;
+            assert_eq!((now(&renewed), now(&renewed)), ("three".to_owned(), "three".to_owned()));
+            std::fs::write(&file, "").unwrap();
+            timer::sleep(LOOK_EVERY).await;
+            assert_eq!(now(&renewed), "three");
+            std::fs::write(&file, "later").unwrap();
+            timer::sleep(LOOK_EVERY).await;
+            assert_eq!(now(&renewed), "later");
+            assert_eq!(told, ["it is empty"]);
+        });
+        done.expect("no power cut");
+    }
+}
