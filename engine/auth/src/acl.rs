@@ -1,4 +1,4 @@
-//! A rule that says who may do what, in Kafka's terms and numbers, and what finds it.
+//! ACL bindings and filters, with the numeric codes of the Kafka protocol.
 
 use crate::host::HostRange;
 
@@ -78,7 +78,7 @@ const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-/// A rule.
+/// An ACL binding: it allows or denies one operation on a resource pattern to a principal and host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
     /// Of what it speaks.
@@ -127,7 +127,7 @@ impl Acl {
         operation: i8,
         permission: i8,
     ) -> Result<Self, String> {
-        let of = Kind::of(kind).ok_or_else(|| format!("resource type {kind} is none"))?;
+        let of = Kind::of(kind).ok_or_else(|| format!("resource type {kind} is not valid"))?;
         if !matches!(pattern, LITERAL | PREFIXED) {
             return Err(format!("pattern type {pattern} is neither LITERAL nor PREFIXED"));
         }
@@ -135,10 +135,10 @@ impl Acl {
             return Err(format!("permission type {permission} is neither ALLOW nor DENY"));
         }
         if name.is_empty() {
-            return Err("the resource has no name".to_owned());
+            return Err("the resource name is empty".to_owned());
         }
         if of == Kind::Cluster && name != CLUSTER {
-            return Err(format!("the one cluster there is has the name {CLUSTER}"));
+            return Err(format!("the cluster resource must have the name {CLUSTER}"));
         }
         Ok(Self {
             kind: of,
@@ -147,7 +147,7 @@ impl Acl {
             principal: principal.to_owned(),
             host: host.to_owned(),
             operation: Operation::of(operation)
-                .ok_or_else(|| format!("operation {operation} is none"))?,
+                .ok_or_else(|| format!("operation {operation} is not valid"))?,
             allows: permission == ALLOW,
         })
     }
@@ -176,7 +176,7 @@ pub fn check_host(host: &str) -> Result<(), String> {
     Err(format!("the host {host:?} matches no client; write an IP address, a CIDR range or *"))
 }
 
-/// Which rules are meant: those that have what is said.
+/// The filter of a DescribeAcls or DeleteAcls request. An ACL must match every field that is set.
 #[derive(Clone, Debug, Default)]
 pub struct Filter<'f> {
     /// Their resource's type, 1: any.
@@ -213,7 +213,7 @@ impl Filter<'_> {
         } else {
             return Ok(());
         };
-        Err(format!("{} {} is none", unknown.0, unknown.1))
+        Err(format!("{} {} is not valid", unknown.0, unknown.1))
     }
 
     /// Whether it means this rule.

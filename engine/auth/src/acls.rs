@@ -1,5 +1,7 @@
-//! All rules of a cluster, and what they say together: who is forbidden something may not, who is allowed it may, else
-//! nobody may but where no rule speaks of it.
+//! The ACLs of a cluster and their evaluation.
+//!
+//! DENY overrides ALLOW. An operation that no ACL allows is denied, except that the authorizer may
+//! be configured to allow access to resources without any ACL.
 
 use crate::Identity;
 use crate::acl::{ANY, Acl, Filter, Kind, Operation};
@@ -9,13 +11,14 @@ use std::collections::BTreeMap;
 /// The principal of rules for all.
 const EVERYBODY: &str = "User:*";
 
-/// What a rule is known by.
+/// The UUID that identifies an ACL in the metadata log.
 pub type AclId = [u8; 16];
 
-/// Rules that speak of the same, each with how many there are of it: two may say the same.
+/// The ACLs of one resource pattern. Each has a count, because identical ACLs can have different
+/// ids.
 type Same = BTreeMap<Acl, usize>;
 
-/// The rules that speak of a kind of things.
+/// The ACLs of one resource type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OfKind {
     literal: BTreeMap<String, Same>,
@@ -30,7 +33,7 @@ impl OfKind {
     }
 }
 
-/// See the file's first line.
+/// All ACLs of a cluster, indexed by resource so that authorization does not scan them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
     all: BTreeMap<AclId, Acl>,

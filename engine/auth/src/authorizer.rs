@@ -1,11 +1,11 @@
-//! What a node is told of rights by its settings: whether rules count at all, and for whom they do not.
+//! The authorizer settings of a node: whether ACLs are enforced, and which principals bypass them.
 
 use crate::Identity;
 use crate::acl::{CLUSTER, Kind, Operation};
 use crate::acls::Acls;
 use std::collections::BTreeSet;
 
-/// See the file's first line.
+/// The node-local part of authorization, such as `super.users`. The ACLs are cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StandardAuthorizer {
     /// `super.users`: they may do everything.
@@ -24,7 +24,8 @@ impl StandardAuthorizer {
         let named: BTreeSet<String> = named.map(str::to_owned).collect();
         match named.iter().find(|user| !user.contains(':')) {
             Some(user) => Err(format!(
-                "super.users: {user:?} is no principal, as User:admin is; several are separated by semicolons"
+                "super.users: {user:?} is not a principal such as User:admin; separate principals \
+                 with semicolons"
             )),
             None => Ok(Self { super_users: named, allows_if_no_acl }),
         }

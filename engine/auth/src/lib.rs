@@ -1,6 +1,7 @@
-//! Who somebody is, and what they may do: proofs of passwords (SASL), and rules (ACLs).
+//! Authentication (SASL) and authorization (ACLs).
 //!
-//! In: what a client says of itself, what is known of users, rules. Out: a name, yes or no. Never: sockets, disk, clock, requests.
+//! In: SASL messages, credentials, ACLs. Out: a principal, or an authorization decision.
+//! Never: sockets, disk, clock, requests.
 #![forbid(unsafe_code)]
 
 pub mod acl;
@@ -11,7 +12,7 @@ pub mod jaas;
 pub mod sasl_server;
 pub mod scram;
 
-/// Who asks, as rules name them.
+/// The principal and host of a client, in the form that ACLs match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// `User:NAME`.

@@ -1,10 +1,10 @@
-//! The server's side of SASL: who proves to be whom, by which mechanism. Messages only, nothing is sent.
+//! The server side of a SASL exchange. It turns client messages into replies and performs no I/O.
 
 use crate::scram::{Challenge, Credential, Hash};
 use aws_lc_rs::constant_time;
 use std::collections::BTreeMap;
 
-/// How a client may say who it is.
+/// A SASL mechanism that a listener can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
     /// Name and password (RFC 4616).
@@ -33,7 +33,7 @@ impl Mechanism {
     }
 }
 
-/// What a listener knows of those who come.
+/// The SASL mechanisms that a listener enables, with their configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Mechanisms {
     /// Those that it takes.
@@ -51,13 +51,13 @@ impl std::fmt::Debug for Mechanisms {
     }
 }
 
-/// A login under way.
+/// The state of one SASL exchange in progress.
 pub struct SaslServer {
     mechanism: Mechanism,
     challenge: Option<Challenge>,
 }
 
-/// What becomes of a client's message.
+/// The result of processing one SASL message from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// To be answered with this; another message follows.
@@ -111,13 +111,13 @@ impl SaslServer {
 
 /// The user of a message of PLAIN.
 fn plain(message: &[u8], passwords: &BTreeMap<String, String>) -> Result<String, String> {
-    let text = std::str::from_utf8(message).map_err(|_| "no message of PLAIN")?;
+    let text = std::str::from_utf8(message).map_err(|_| "the PLAIN message is malformed")?;
     let parts: Vec<&str> = text.split('\0').collect();
     let [acts_for, user, password] = parts[..] else {
-        return Err("no message of PLAIN".to_owned());
+        return Err("the PLAIN message is malformed".to_owned());
     };
     if !acts_for.is_empty() && acts_for != user {
-        return Err("nobody logs in for somebody else".to_owned());
+        return Err("the authorization id must match the user name".to_owned());
     }
     // Compared by their hashes, which takes as long whatever is right of it, also where there is no such user.
     let mac = |text: &str| Hash::Sha256.mac(b"compared", text.as_bytes());

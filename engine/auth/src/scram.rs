@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802): what both ends compute, and the server's part of the exchange.
+//! SCRAM (RFC 5802): the key derivation that both sides share, and the server side of the exchange.
 
 use aws_lc_rs::{constant_time, digest, hmac, pbkdf2};
 use base64::Engine as _;
@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 /// Rounds that a password must have at least, and may have at most, as by Kafka.
 pub const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16_384;
 
-/// What a SCRAM mechanism hashes with.
+/// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hash {
     /// SCRAM-SHA-256
@@ -93,7 +93,8 @@ impl Hash {
     }
 }
 
-/// What a server keeps of a password: it cannot log in with that.
+/// The salted keys that a server stores for a password. They verify a client's proof, but are not
+/// enough to produce one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
     /// The salt.
@@ -121,7 +122,7 @@ impl Credential {
     }
 }
 
-/// A server that was told who comes, and waits for the proof.
+/// The server's state between its first message and the client's proof.
 pub struct Challenge {
     hash: Hash,
     /// The user's name.
@@ -146,7 +147,7 @@ impl Challenge {
         nonce: &str,
         secret: &[u8],
     ) -> Result<(Self, Vec<u8>), String> {
-        let malformed = || "no first message of SCRAM".to_owned();
+        let malformed = || "the SCRAM client-first message is malformed".to_owned();
         let text = std::str::from_utf8(first).map_err(|_| malformed())?;
         // What binds the channel, for whom one acts, then the message itself.
         let mut parts = text.splitn(3, ',');
@@ -158,14 +159,14 @@ impl Challenge {
         let theirs = attribute(bare, 'r').filter(|nonce| !nonce.is_empty());
         let theirs = theirs.ok_or_else(malformed)?;
         if attribute(bare, 'm').is_some() {
-            return Err("it asks for an extension of SCRAM that is not known".to_owned());
+            return Err("the client requires an unsupported SCRAM extension".to_owned());
         }
         if attribute(bare, 't').is_some() || bare.contains(",tokenauth=true") {
-            return Err("delegation tokens are not served".to_owned());
+            return Err("delegation tokens are not supported".to_owned());
         }
         let other = acts_for.strip_prefix("a=").and_then(unescaped);
         if !acts_for.is_empty() && other.as_ref() != Some(&user) {
-            return Err("nobody logs in for somebody else".to_owned());
+            return Err("the authorization id must match the user name".to_owned());
         }
         let credential = credential(&user);
         let (salt, iterations) = match &credential {

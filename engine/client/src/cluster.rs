@@ -52,8 +52,8 @@ fn of_controllers(why: String) -> String {
         return why;
     }
     format!(
-        "{why}, as it does if no controller answers it: start a majority of the controllers; if they are Weir's and gone \
-         for good, see `weir decide-alone --help`"
+        "{why}; the broker may have no active controller: start a majority of the controllers; if \
+         they run Weir and are permanently lost, see `weir recover-quorum --help`"
     )
 }
 
@@ -94,7 +94,7 @@ impl Cluster {
         let known = self.nodes.iter().map(|node| node.address.clone());
         let servers = self.servers.split(',').map(|server| server.trim().to_owned());
         let all: Vec<String> = known.chain(servers).filter(|server| !server.is_empty()).collect();
-        let mut last = format!("{:?} names no broker, as HOST:PORT does", self.servers);
+        let mut last = format!("{:?} is not a broker address; use HOST:PORT", self.servers);
         for address in all {
             match self.connection(&address).await {
                 Ok(_) => return self.connection(&address).await,
@@ -311,7 +311,7 @@ async fn find_coordinator_of(
 /// # Errors
 /// None of them answers.
 pub async fn open_any(servers: &str, settings: &Settings) -> Result<(Connection, String), String> {
-    let mut last = format!("{servers:?} names no broker, as HOST:PORT does");
+    let mut last = format!("{servers:?} is not a broker address; use HOST:PORT");
     for server in servers.split(',').map(str::trim).filter(|server| !server.is_empty()) {
         match Connection::open(server, settings).await {
             Ok(connection) => return Ok((connection, server.to_owned())),
@@ -336,7 +336,7 @@ pub async fn leaders_of(
     const LATER_BY: Duration = Duration::from_millis(50);
     let mut seen = BTreeSet::from([""]);
     let all: Vec<&str> = servers.split(',').map(str::trim).filter(|one| seen.insert(one)).collect();
-    let best = RefCell::new(Err(format!("{servers:?} names no broker, as HOST:PORT does")));
+    let best = RefCell::new(Err(format!("{servers:?} is not a broker address; use HOST:PORT")));
     let told = Notify::default();
     let ask = async |server: &&str| {
         let found = led_as_told(server, settings, topics).await;

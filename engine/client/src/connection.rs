@@ -137,7 +137,10 @@ impl Connection {
         let asked = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let response: SaslHandshakeResponse = self.ask(&asked).await?;
         if response.error_code != 0 {
-            return Err(format!("the broker has {} instead", response.mechanisms.join(", ")));
+            return Err(format!(
+                "the broker enables only these SASL mechanisms: {}",
+                response.mechanisms.join(", ")
+            ));
         }
         let nonce = format!("{:016x}{:016x}", random::seed(), random::seed());
         let mut exchange = Exchange::new(who, nonce);
@@ -201,9 +204,13 @@ impl Connection {
         let version = theirs.min(max);
         if version < min.max(api.version_min) {
             return Err(format!(
-                "the broker speaks {} {}, and {} to {max} are needed",
+                "the broker supports {} {}, and the client needs a version from {} to {max}",
                 api.name,
-                if min > theirs { "not at all".to_owned() } else { format!("{min} to {theirs}") },
+                if min > theirs {
+                    "in no version".to_owned()
+                } else {
+                    format!("versions {min} to {theirs}")
+                },
                 api.version_min
             ));
         }
@@ -249,7 +256,7 @@ impl Connection {
         let answer = within(limit, self.receive()).await;
         let seconds = limit.as_secs();
         let frame = answer
-            .ok_or_else(|| format!("no answer to {} within {seconds} s", Q::KEY.api().name))?
+            .ok_or_else(|| format!("no response to {} within {seconds} s", Q::KEY.api().name))?
             .map_err(|why| format!("{}: {why}{}", Q::KEY.api().name, self.advice()))?;
         self.answers += 1;
         let malformed = |error| format!("malformed {} response: {error}", Q::KEY.api().name);
@@ -262,7 +269,7 @@ impl Connection {
         // A listener with SASL answers which versions it speaks, and nothing else.
         let stranger = self.answers == 1 && self.settings.security.login.is_none();
         if stranger {
-            " (as one with SASL does: see security.protocol, sasl.mechanism)"
+            " (the listener may require SASL; check security.protocol, sasl.mechanism)"
         } else {
             ""
         }
@@ -304,7 +311,7 @@ pub async fn receive_frame(
 ) -> Result<SharedBytes, String> {
     loop {
         if buffer.bytes().starts_with(&TLS_ALERT) && !socket.is_encrypted() {
-            return Err("it speaks TLS: give security.protocol=SSL or SASL_SSL".to_owned());
+            return Err("the listener uses TLS; set security.protocol=SSL or SASL_SSL".to_owned());
         }
         let wanted = response_frame_bytes(buffer.bytes()).map_err(|error| error.to_string())?;
         if let Some(total) = wanted

@@ -82,7 +82,7 @@ async fn post(
 
 async fn exchange(stream: &Stream, request: &str) -> Result<String, String> {
     let answer = within(ANSWER_TIMEOUT, answer_to(stream, request)).await;
-    answer.unwrap_or_else(|| Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())))
+    answer.unwrap_or_else(|| Err(format!("no response within {} s", ANSWER_TIMEOUT.as_secs())))
 }
 
 async fn answer_to(stream: &Stream, request: &str) -> Result<String, String> {
@@ -95,12 +95,14 @@ async fn answer_to(stream: &Stream, request: &str) -> Result<String, String> {
         buffer.make_room(buffer.bytes().len() + 64 * 1024, &mut pool);
         match stream.receive(&mut buffer, 0).await.map_err(|error| error.to_string())? {
             0 => break,
-            _ if buffer.bytes().len() > ANSWER_BYTES_MAX => return Err("too much".to_owned()),
+            _ if buffer.bytes().len() > ANSWER_BYTES_MAX => {
+                return Err("the response is too large".to_owned());
+            }
             _ => {}
         }
     }
     let answer = String::from_utf8_lossy(buffer.bytes()).into_owned();
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("no HTTP answer")?;
+    let (head, body) = answer.split_once("\r\n\r\n").ok_or("the response is not valid HTTP")?;
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
         status if has_credentials(request) => Err(error_codes(status.unwrap_or_default(), body)),
@@ -143,7 +145,7 @@ mod tests {
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), false).unwrap();
         let address = listener.local_address().unwrap().to_string();
         let answer = runtime.block_on(async move { http_get(&address, "/token").await });
-        assert!(answer.expect("only the twin stops").unwrap_err().contains("no answer within"));
+        assert!(answer.expect("only the twin stops").unwrap_err().contains("no response within"));
         drop(listener);
     }
 }

@@ -1,6 +1,6 @@
-//! The client's side: connections to brokers, and who to ask for what.
+//! A Kafka client for Weir's own use: connections, and the lookup of leaders and coordinators.
 //!
-//! In: an address. Out: typed answers. Never: retries that nobody asked for.
+//! In: an address. Out: typed responses. Never: retries that the caller did not request.
 #![forbid(unsafe_code)]
 
 mod client_file;

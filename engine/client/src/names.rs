@@ -39,12 +39,12 @@ async fn look_up(address: String) -> Result<Vec<SocketAddr>, String> {
     let (until, mut pause) = (clock::now() + ANSWER_WITHIN, LOOK_FIRST);
     while !asks.is_finished() {
         if clock::now() >= until {
-            return Err(format!("no name service answers within {ANSWER_WITHIN:?}"));
+            return Err(format!("the DNS lookup timed out after {ANSWER_WITHIN:?}"));
         }
         timer::sleep(pause).await;
         pause = (pause * 2).min(LOOK_LAST);
     }
-    let found = asks.join().map_err(|_| "the lookup of a name broke off".to_owned())?;
+    let found = asks.join().map_err(|_| "the DNS lookup was interrupted".to_owned())?;
     found.map_err(|error: std::io::Error| error.to_string())
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn connect_at(
 ) -> Result<Stream, String> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let mut last = "no address".to_owned();
+    let mut last = "the host name resolves to no address".to_owned();
     for socket_address in resolved {
         let connecting = async {
             let socket =
@@ -57,7 +57,7 @@ pub(crate) async fn connect_at(
         match within(CONNECT_TIMEOUT, connecting).await {
             Some(Ok(stream)) => return Ok(stream),
             Some(Err(why)) => last = why,
-            None => last = format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()),
+            None => last = format!("no response within {} s", CONNECT_TIMEOUT.as_secs()),
         }
     }
     Err(last)
@@ -93,10 +93,12 @@ fn advice(error: &io::Error) -> &'static str {
     match inner {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => ": give ssl.truststore.location with whoever signed it",
-        Some(rustls::Error::InvalidMessage(_)) => ": does this port speak TLS? (security.protocol)",
+        )) => "; set ssl.truststore.location to a truststore with the issuing CA",
+        Some(rustls::Error::InvalidMessage(_)) => {
+            "; check that the port uses TLS (security.protocol)"
+        }
         Some(rustls::Error::AlertReceived(_)) => {
-            ": the broker does not accept our certificate (ssl.keystore.location)"
+            ": the broker rejected the client certificate; check ssl.keystore.location"
         }
         _ => "",
     }

@@ -92,7 +92,7 @@ impl Exchange {
             Credentials::Plain { .. } => Ok(None),
             // A challenge says why the token is refused.
             Credentials::Bearer { .. } if !challenge.is_empty() => {
-                Err(format!("the token is refused: {text}"))
+                Err(format!("the broker rejected the token: {text}"))
             }
             Credentials::Bearer { .. } => Ok(None),
             Credentials::Scram { hash, password, .. } => match &self.step {
@@ -108,8 +108,8 @@ impl Exchange {
                         return Ok(None);
                     }
                     let why =
-                        attribute(&text, 'e').unwrap_or("it does not know the password either");
-                    Err(format!("the server does not prove who it is: {why}"))
+                        attribute(&text, 'e').unwrap_or("the server signature does not match");
+                    Err(format!("the server failed SCRAM verification: {why}"))
                 }
             },
         }
@@ -117,7 +117,7 @@ impl Exchange {
 
     /// The client's last message, and the signature that the server must answer with.
     fn prove(&self, hash: Hash, password: &str, first: &str) -> Result<(String, Vec<u8>), String> {
-        let malformed = || format!("no first message of SCRAM: {first:?}");
+        let malformed = || format!("the SCRAM server-first message is malformed: {first:?}");
         let nonce = attribute(first, 'r').ok_or_else(malformed)?;
         let salt = attribute(first, 's').and_then(|text| BASE64_STANDARD.decode(text).ok());
         let salt = salt.ok_or_else(malformed)?;
@@ -128,7 +128,7 @@ impl Exchange {
             return Err(format!("the server asks for only {rounds} SCRAM iterations"));
         }
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err("the server answers another client's SCRAM".to_owned());
+            return Err("the server's SCRAM nonce does not match the client's".to_owned());
         }
         let salted = hash.salted(password, &salt, rounds);
         let (client_key, stored_key) = hash.client_keys(&salted);

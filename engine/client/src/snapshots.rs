@@ -55,7 +55,7 @@ pub async fn fetch_snapshot(
             found.filter(|found| found.error_code == 0 && !found.unaligned_records.is_empty());
         let found = found.ok_or_else(|| {
             let error = ErrorCode::from_code(error).name();
-            format!("a snapshot of the metadata did not come: {error}")
+            format!("fetching the metadata snapshot failed: {error}")
         })?;
         bytes.extend_from_slice(&found.unaligned_records);
         if bytes.len() as i64 >= found.size {

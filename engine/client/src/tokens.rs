@@ -108,9 +108,11 @@ impl Tokens {
             }
         }
         if claims.is_empty() {
-            return Err("OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url, or for trials an unsecured token: \
-                        unsecuredLoginStringClaim_sub=\"NAME\" in sasl.jaas.config"
-                .to_owned());
+            return Err(
+                "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url, or for testing an \
+                 unsecured token: unsecuredLoginStringClaim_sub=\"NAME\" in sasl.jaas.config"
+                    .to_owned(),
+            );
         }
         let lifetime = login.options.get("unsecuredLoginLifetimeSeconds");
         let lifetime_s = lifetime.and_then(|text| text.parse().ok()).unwrap_or(3600);
@@ -136,7 +138,7 @@ impl Tokens {
                 let url = redacted(url);
                 let answer = answer.map_err(|why| format!("no token from {url}: {why}"))?;
                 let fetched = read_answer(&answer, now_ms).ok_or_else(|| {
-                    format!("no token from {url}: there is no access_token in its answer")
+                    format!("no token from {url}: there is no access_token in its response")
                 })?;
                 let token = fetched.token.clone();
                 let free = self.fetched.iter().find(|place| place.get().is_none());

@@ -1,4 +1,4 @@
-//! Brokers that live, fall silent, or stop in order (KIP-631).
+//! Broker liveness: heartbeats, fencing and controlled shutdown (KIP-631).
 
 use crate::controller::Controller;
 use crate::partition_change::Change;

@@ -1,4 +1,4 @@
-//! Settings of topics, groups and brokers, changed while everything runs.
+//! Dynamic configuration changes for topics, groups and brokers.
 
 use crate::controller::{Controller, IN_SYNC_MIN};
 use crate::topics::repeated;
@@ -16,7 +16,7 @@ use wire::messages::{
 };
 use wire::metadata_records::{ConfigRecord, MetadataRecord};
 
-/// A resource as a request names it.
+/// The type and name of a configuration resource in a request.
 type Named<'n> = (i8, &'n String);
 
 impl Controller {
@@ -96,18 +96,20 @@ impl Controller {
             RESOURCE_TOPIC if self.state.names.contains_key(name) => Ok(()),
             RESOURCE_TOPIC => Err(alterations::no_topic(name)),
             RESOURCE_GROUP if name.is_empty() => {
-                Err((ErrorCode::InvalidRequest, "the group has no name".to_owned()))
+                Err((ErrorCode::InvalidRequest, "the group id is empty".to_owned()))
             }
             RESOURCE_GROUP => Ok(()),
             RESOURCE_BROKER if name.is_empty() => Ok(()),
             RESOURCE_BROKER => {
                 match name.parse().is_ok_and(|id| self.state.brokers.contains_key(&id)) {
                     true => Ok(()),
-                    false => Err((ErrorCode::InvalidRequest, format!("there is no broker {name}"))),
+                    false => {
+                        Err((ErrorCode::InvalidRequest, format!("broker {name} does not exist")))
+                    }
                 }
             }
             _ => {
-                let why = "only topics, groups and brokers have settings that can be changed here";
+                let why = "only topic, group and broker configurations can be altered";
                 Err((ErrorCode::InvalidRequest, why.to_owned()))
             }
         }
@@ -175,9 +177,11 @@ fn check_in_sync_min(
 ) -> Result<(), Refusal> {
     let invalid = |why: &str| Err((ErrorCode::InvalidConfig, format!("{IN_SYNC_MIN} {why}")));
     match after.get(IN_SYNC_MIN) {
-        Some(_) if !broker.is_empty() => invalid("is set on topics, or on all brokers"),
+        Some(_) if !broker.is_empty() => {
+            invalid("can be set per topic or cluster-wide, but not per broker")
+        }
         None if broker.is_empty() && before.contains_key(IN_SYNC_MIN) => {
-            invalid("can be changed, and not taken back: the whole cluster has it")
+            invalid("can be changed cluster-wide, but not deleted")
         }
         _ => Ok(()),
     }

@@ -24,7 +24,7 @@ const FIRST_LEVELS: [(&str, i16); 6] = [
 ];
 pub(crate) const IN_SYNC_MIN: &str = "min.insync.replicas";
 
-/// What holds where requests and settings say nothing.
+/// The values that apply when neither a request nor the dynamic configuration sets them.
 #[derive(Clone, Debug)]
 pub struct Defaults {
     /// `num.partitions`.
@@ -54,7 +54,7 @@ impl Defaults {
     }
 }
 
-/// What a broker last said.
+/// What the controller remembers of a broker's last heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heard {
     /// If nothing more is heard, it is gone then.
@@ -69,7 +69,8 @@ pub(crate) struct Heard {
     pub(crate) leaves_at: Option<i64>,
 }
 
-/// See the file's first line.
+/// The active controller's state machine. Each decision produces metadata records, and its response
+/// may be sent only after those records are committed.
 pub struct Controller {
     pub(crate) state: State,
     pub(crate) defaults: Defaults,

@@ -1,4 +1,4 @@
-//! The data directories of brokers: which replicas are in them, and what goes with a failed one (KIP-858).
+//! The assignment of replicas to log directories, and the handling of failed directories (KIP-858).
 
 use crate::controller::Controller;
 use crate::partition_change::Change;

@@ -1,4 +1,4 @@
-//! Leaders that are to change though nobody has failed (KIP-183, KIP-460).
+//! Preferred and unclean leader elections (KIP-183, KIP-460).
 
 use crate::controller::Controller;
 use crate::partition_change::{Change, Election};

@@ -1,4 +1,4 @@
-//! Levels of features: raised once everybody knows the new one (KIP-584).
+//! Feature levels (KIP-584). A level is raised only when all brokers and voters support it.
 
 use crate::controller::Controller;
 use metadata::features::{FEATURES, KRAFT_VERSION, METADATA_VERSION};
@@ -12,8 +12,8 @@ use wire::metadata_records::{FeatureLevelRecord, MetadataRecord, SupportedFeatur
 const UPGRADE: i8 = 1;
 
 impl Controller {
-    /// See the file's first line. One that is refused refuses all. Of the controllers only `voters` count: the others may be
-    /// gone for good.
+    /// Updates feature levels atomically: one rejected update rejects the request. Among the
+    /// controllers only `voters` must support a level, because the others may be decommissioned.
     pub fn update_features(
         &mut self,
         asked: &UpdateFeaturesRequest,
@@ -46,17 +46,19 @@ impl Controller {
     fn refuses(&self, asked: &FeatureUpdate, voters: &[i32]) -> Option<String> {
         let (name, level) = (&asked.feature, asked.max_version_level);
         let Some((_, min, max)) = FEATURES.iter().find(|(known, ..)| known == name) else {
-            return Some(format!("these controllers know no feature {name}"));
+            return Some(format!("the controllers do not support the feature {name}"));
         };
         if !(*min..=*max).contains(&level) {
-            return Some(format!("these controllers know {name} {min} to {max}, not {level}"));
+            return Some(format!("the controllers support {name} {min} to {max}, not {level}"));
         }
         let before = self.state.features.get(name).copied().unwrap_or(0);
         let may_go_down = asked.allow_downgrade || asked.upgrade_type != UPGRADE;
         if level < before
             && (!may_go_down || [METADATA_VERSION, KRAFT_VERSION].contains(&name.as_str()))
         {
-            return Some(format!("{name} is at level {before}, and does not go back to {level}"));
+            return Some(format!(
+                "{name} is at level {before} and cannot be downgraded to {level}"
+            ));
         }
         let lacks = |features: &[SupportedFeature]| {
             let claimed = features.iter().find(|one| one.name == *name);
@@ -67,11 +69,12 @@ impl Controller {
         let mut voting = voters.iter().filter_map(|id| self.state.controllers.get(id));
         if let Some(one) = voting.find(|one| lacks(&one.features)) {
             let id = one.controller_id;
-            return Some(format!("controller {id} does not know {name} {level}: upgrade it"));
+            return Some(format!("controller {id} does not support {name} {level}: upgrade it"));
         }
         let broker = self.state.brokers.values().find(|one| lacks(&one.features))?;
         Some(format!(
-            "broker {} does not know {name} {level}: upgrade it, or unregister it if it is gone",
+            "broker {} does not support {name} {level}: upgrade it, or unregister it if it is \
+             gone",
             broker.broker_id
         ))
     }

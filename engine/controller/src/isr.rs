@@ -1,4 +1,4 @@
-//! Leaders propose who is in sync (KIP-497, KIP-841, KIP-903).
+//! AlterPartition: the ISR changes that partition leaders propose (KIP-497, KIP-841, KIP-903).
 
 use crate::controller::Controller;
 use crate::partition_change::{Change, RECOVERING};
@@ -10,7 +10,7 @@ use wire::messages::{
 use wire::metadata_records::PartitionRecord;
 
 impl Controller {
-    /// See the file's first line.
+    /// Validates a leader's proposed ISR changes and applies the valid ones.
     pub fn alter_partitions(&mut self, asked: &AlterPartitionRequest) -> AlterPartitionResponse {
         if let Err(error) = self.check_epoch(asked.broker_id, asked.broker_epoch) {
             return AlterPartitionResponse { error_code: error.code(), ..Default::default() };

@@ -1,7 +1,8 @@
-//! Decides about a cluster: which brokers live, who leads, who is in sync, which topics there are and where.
+//! The controller's decisions: broker liveness, leader election, ISR changes, topics and placement.
 //!
-//! In: requests of brokers and of clients, time. Out: records for the metadata log, responses that count once those are
-//! committed. Never: disk, sockets, clock, who of several controllers is active.
+//! In: requests from brokers and clients, time. Out: metadata records, and responses that are valid
+//! once the records are committed. Never: disk, sockets, clock, the election of the active
+//! controller.
 #![forbid(unsafe_code)]
 
 mod brokers;

@@ -1,7 +1,9 @@
-//! One change of a partition, with all that follows from it: a move that is done, a leader, who may lead next.
+//! One change to a partition and its consequences: reassignment completion, leader election, and
+//! the eligible leader replicas (ELR).
 //!
-//! Who is in sync has all that is committed. Who left while fewer than `min.insync.replicas` were in sync has it, too, for
-//! nothing was committed since: such *eligible* replicas may lead when nobody is in sync any more (KIP-966).
+//! Every ISR member has all committed records. So does a replica that left while the ISR was below
+//! `min.insync.replicas`, because nothing was committed afterwards. Such an eligible replica may
+//! lead when the ISR is empty (KIP-966).
 
 use crate::controller::Controller;
 use crate::state::{AS_BEFORE, NOBODY};
@@ -15,7 +17,7 @@ use wire::metadata_records::{
 /// The leader was not in sync when it was elected, and is yet to say that it has begun anew.
 pub(crate) const RECOVERING: i8 = 1;
 
-/// Who is to lead.
+/// The kind of leader election that a partition change performs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Election {
     /// Who does, as long as that is possible.
@@ -27,7 +29,7 @@ pub(crate) enum Election {
     Unclean,
 }
 
-/// Who is to have a partition.
+/// The replica assignment that a partition change sets.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Move {
     pub(crate) replicas: Vec<i32>,
@@ -37,7 +39,7 @@ pub(crate) struct Move {
     pub(crate) removing: Vec<i32>,
 }
 
-/// What is wanted of a partition.
+/// A requested change to a partition, from which the new leader and ELR are derived.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Change {
     pub(crate) in_sync: Option<Vec<i32>>,

@@ -1,4 +1,4 @@
-//! Partitions that move to other brokers (KIP-455).
+//! Reassignment of partitions to other brokers (KIP-455).
 
 use crate::controller::Controller;
 use crate::partition_change::{Change, Move};
@@ -61,7 +61,7 @@ impl Controller {
                 let had = |id: &i32| !known.adding_replicas.contains(id);
                 let replicas: Vec<i32> = known.replicas.iter().copied().filter(had).collect();
                 if !known.isr.iter().any(had) {
-                    let why = "none of the replicas that it would go back to is in sync".to_owned();
+                    let why = "none of the original replicas is in the ISR".to_owned();
                     return Err((ErrorCode::InvalidReplicaAssignment, why));
                 }
                 let eligible = known.eligible_leader_replicas.iter().flatten();
@@ -69,8 +69,8 @@ impl Controller {
                 let needed = whole.clone().count().min(self.in_sync_min(topic)).min(replicas.len());
                 if whole.filter(|id| had(id)).count() < needed {
                     let why = format!(
-                        "fewer than {needed} of the replicas that it would go back to have all records: start them, \
-                         or move it to others"
+                        "fewer than {needed} of the original replicas have all records; start \
+                         their brokers, or reassign the partition to others"
                     );
                     return Err((ErrorCode::InvalidReplicaAssignment, why));
                 }
@@ -81,8 +81,11 @@ impl Controller {
                 let stays = |id: &&i32| !known.removing_replicas.contains(id);
                 let copies = known.replicas.iter().filter(stays).count();
                 if !may_change_copies && target.len() != copies {
-                    let why =
-                        format!("{copies} replicas are to stay {copies}, not {}", target.len());
+                    let why = format!(
+                        "the request does not allow the replication factor to change from \
+                             {copies} to {}",
+                        target.len()
+                    );
                     return Err((ErrorCode::InvalidReplicationFactor, why));
                 }
                 // Also one that is being added may be the only one that has everything: it goes last.

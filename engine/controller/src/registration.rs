@@ -1,4 +1,4 @@
-//! Brokers and controllers that begin, and brokers that are forgotten (KIP-631, KIP-919).
+//! Registration of brokers and controllers, and unregistration of brokers (KIP-631, KIP-919).
 
 use crate::controller::{Controller, Heard};
 use crate::partition_change::Change;
@@ -147,7 +147,7 @@ impl Controller {
         let Some(known) = self.state.brokers.get(&id) else {
             return UnregisterBrokerResponse {
                 error_code: ErrorCode::BrokerIdNotRegistered.code(),
-                error_message: Some(format!("there is no broker {id}")),
+                error_message: Some(format!("broker {id} does not exist")),
                 ..Default::default()
             };
         };

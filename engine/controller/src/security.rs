@@ -1,4 +1,4 @@
-//! Rules and users, changed by requests.
+//! The requests that change ACLs and SCRAM credentials.
 
 use crate::controller::Controller;
 use metadata::security_changes;

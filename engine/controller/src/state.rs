@@ -1,4 +1,4 @@
-//! All that a metadata log says, kept as records: decisions rest on it, and a snapshot is it written anew.
+//! The cluster metadata that results from replaying the metadata log.
 
 use metadata::effective_config::SettingValues;
 use metadata::security::SecurityMetadata;
@@ -16,7 +16,7 @@ pub const NOBODY: i32 = -1;
 /// A change that leaves the leader as it is.
 pub(crate) const AS_BEFORE: i32 = -2;
 
-/// A topic.
+/// The controller's metadata of one topic and its partitions.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
     /// Its name.
@@ -25,10 +25,11 @@ pub struct Topic {
     pub partitions: BTreeMap<i32, PartitionRecord>,
 }
 
-/// What has settings: its type, and its name.
+/// The type and name of a configuration resource.
 pub type Resource = (i8, String);
 
-/// See the file's first line.
+/// The replayed metadata on which the controller bases its decisions. It is kept as records, so
+/// that a snapshot only has to write them out.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     /// All that are registered, by id.
@@ -135,7 +136,9 @@ impl State {
 
     fn broker(&mut self, id: i32) -> Result<&mut RegisterBrokerRecord, String> {
         let broker = self.brokers.get_mut(&id);
-        broker.ok_or_else(|| format!("broker {id} changes, and is not registered"))
+        broker.ok_or_else(|| {
+            format!("a metadata record changes broker {id}, which is not registered")
+        })
     }
 
     fn change_broker(&mut self, record: BrokerRegistrationChangeRecord) -> Result<(), String> {
@@ -143,7 +146,7 @@ impl State {
         if broker.broker_epoch != record.broker_epoch {
             let (id, epoch) = (record.broker_id, record.broker_epoch);
             return Err(format!(
-                "broker {id} changes in epoch {epoch}, and has {}",
+                "a metadata record changes broker {id} in epoch {epoch}, but its epoch is {}",
                 broker.broker_epoch
             ));
         }
@@ -212,7 +215,7 @@ impl State {
 }
 
 fn unknown(topic: TopicId) -> String {
-    format!("a record speaks of a partition of topic id {topic}, which is not there")
+    format!("a metadata record refers to an unknown partition of topic id {topic}")
 }
 
 fn change_partition(partition: &mut PartitionRecord, record: PartitionChangeRecord) {

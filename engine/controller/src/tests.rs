@@ -289,8 +289,8 @@ fn the_levels_that_logs_are_written_in_do_not_go_back() {
         all.0.update_features(&asked, &[1]).error_message.unwrap_or_default()
     };
     assert_eq!((set("kraft.version", 1), set("group.version", 0)), Default::default());
-    assert!(set("kraft.version", 0).contains("does not go back"));
-    assert!(set("metadata.version", 17).contains("does not go back"));
+    assert!(set("kraft.version", 0).contains("cannot be downgraded"));
+    assert!(set("metadata.version", 17).contains("cannot be downgraded"));
 }
 
 #[test]
@@ -592,7 +592,7 @@ fn a_level_waits_for_every_controller_that_votes() {
     };
     let asked = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
     let why = all.0.update_features(&asked, &[1, 7]).error_message.unwrap();
-    assert!(why.starts_with("controller 7 does not know"), "{why}");
+    assert!(why.starts_with("controller 7 does not support"), "{why}");
     assert_eq!(all.0.update_features(&asked, &[1]).error_code, 0);
 }
 

@@ -1,11 +1,11 @@
-//! Consumer groups and their committed offsets: request + state -> records + response.
+//! The group coordinator: groups and their committed offsets, as a state machine.
 //!
-//! In: requests, the time, records that were read back. Out: responses, and the records of
-//! `__consumer_offsets` that they may not leave before. Never: disk, sockets, clock, random source.
+//! In: requests, time, replayed records. Out: responses, and records for `__consumer_offsets`.
+//! Never: disk, sockets, clock, random source.
 //!
-//! State changes at once; who asks appends the records and holds every response, also of a reading
-//! request, until all that was appended before it is durable. If an append fails the state is
-//! thrown away and replayed from the log.
+//! State changes immediately. The caller appends the records and delays every response, even to a
+//! read, until all earlier records are durable. If an append fails, the caller discards the state
+//! and replays the log.
 #![forbid(unsafe_code)]
 
 mod classic;

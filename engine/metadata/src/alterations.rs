@@ -52,21 +52,21 @@ const OF_BROKERS: &[TopicSetting] = &[
         from_broker: None,
         default: "9223372036854775807",
         kind: Kind::Number(0, i64::MAX),
-        about: "Bytes a second to replicas that are held back",
+        about: "The maximum bytes per second that a leader sends to throttled replicas",
     },
     TopicSetting {
         name: "follower.replication.throttled.rate",
         from_broker: None,
         default: "9223372036854775807",
         kind: Kind::Number(0, i64::MAX),
-        about: "Bytes a second that replicas copy that are held back",
+        about: "The maximum bytes per second that a follower fetches for throttled replicas",
     },
     TopicSetting {
         name: MOVE_RATE,
         from_broker: None,
         default: "9223372036854775807",
         kind: Kind::Number(0, i64::MAX),
-        about: "Bytes a second that are copied between the data directories of a broker",
+        about: "The maximum bytes per second that a broker moves between its log directories",
     },
 ];
 
@@ -111,9 +111,10 @@ pub fn setting_of(resource_type: i8, name: &str) -> Result<&'static TopicSetting
 /// There is no such setting, or it has no such value.
 pub fn read_setting(resource_type: i8, name: &str, value: &str) -> Result<String, Refusal> {
     let read = match resource_type {
-        RESOURCE_BROKER if value.len() > SETTING_BYTES_MAX => {
-            Err(format!("{name}: a value of {} bytes; {SETTING_BYTES_MAX} at most", value.len()))
-        }
+        RESOURCE_BROKER if value.len() > SETTING_BYTES_MAX => Err(format!(
+            "{name}: the value has {} bytes; the limit is {SETTING_BYTES_MAX}",
+            value.len()
+        )),
         RESOURCE_GROUP => group_settings::read(name, value),
         RESOURCE_BROKER => setting_of(resource_type, name).and_then(|setting| {
             setting.kind.read(value).map_err(|why| format!("{name}={value:?}: {why}"))
@@ -133,14 +134,14 @@ pub fn first_repeated<K: Ord + Clone>(keys: impl IntoIterator<Item = K>) -> Opti
 #[must_use]
 pub fn no_topic(name: &str) -> Refusal {
     if name.is_empty() {
-        let why = "all topics together have no settings: name one";
+        let why = "the topic name is empty; specify a topic";
         return (ErrorCode::InvalidRequest, why.to_owned());
     }
     if !ids::topic_name_is_valid(name) {
         let error = ErrorCode::InvalidTopicException;
         return (error, error.meaning().to_owned());
     }
-    (ErrorCode::UnknownTopicOrPartition, format!("there is no topic {name}"))
+    (ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"))
 }
 
 /// Whether settings can be asked for so, whatever they are (AlterConfigs).
@@ -149,7 +150,7 @@ pub fn no_topic(name: &str) -> Refusal {
 /// One is named twice, or has no value.
 pub fn check_whole(configs: &[AlterableConfig]) -> Result<(), Refusal> {
     if let Some(name) = first_repeated(configs.iter().map(|config| &config.name)) {
-        return Err((ErrorCode::InvalidRequest, format!("{name} is named twice")));
+        return Err((ErrorCode::InvalidRequest, format!("{name} is specified twice")));
     }
     if let Some(config) = configs.iter().find(|config| config.value.is_none()) {
         return Err((ErrorCode::InvalidRequest, format!("{} has no value", config.name)));
@@ -176,7 +177,7 @@ pub fn replace(
 
 fn check_named(changes: &[IncrementalConfig]) -> Result<(), Refusal> {
     if let Some(name) = first_repeated(changes.iter().map(|change| &change.name)) {
-        return Err((ErrorCode::InvalidRequest, format!("{name} is named twice")));
+        return Err((ErrorCode::InvalidRequest, format!("{name} is specified twice")));
     }
     let needs_value = |c: &&IncrementalConfig| c.config_operation != DELETE && c.value.is_none();
     if let Some(change) = changes.iter().find(needs_value) {
@@ -196,7 +197,7 @@ pub fn check_changes(resource_type: i8, changes: &[IncrementalConfig]) -> Result
         let invalid = |why: String| (ErrorCode::InvalidConfig, why);
         let setting = setting_of(resource_type, name).map_err(invalid)?;
         if !matches!(setting.kind, Kind::Words(_) | Kind::Replicas) {
-            return Err(invalid(format!("{name} is no list: it can be set or deleted")));
+            return Err(invalid(format!("{name} is not a list, so it can only be set or deleted")));
         }
     }
     Ok(())
@@ -231,7 +232,7 @@ pub fn check_for_controllers(
             "message.max.bytes" => drop(within(0, i32::MAX.into())?),
             "log.segment.bytes" => drop(within(1 << 20, i32::MAX.into())?),
             "log.retention.ms" if within(i64::MIN, i64::MAX)? == "0" => {
-                return Err(invalid("it is -1, or 1 at least"));
+                return Err(invalid("the value must be -1 or at least 1"));
             }
             "log.retention.ms" | PER_IP_OVERRIDES => {}
             _ if setting_of(resource_type, name).is_ok() || READ_AT_START.contains(&name) => {
@@ -282,7 +283,10 @@ pub fn apply(
             topic_settings::distinct(&words.join(",")).join(",")
         }
         other => {
-            let why = format!("operation {other} is none of 0 set, 1 delete, 2 append, 3 subtract");
+            let why = format!(
+                "operation {other} is not valid; use 0 (set), 1 (delete), 2 (append) or 3 \
+                 (subtract)"
+            );
             return Err((ErrorCode::InvalidRequest, why));
         }
     };

@@ -1,10 +1,10 @@
-//! Who has a partition, and the brokers that there are.
+//! The partition assignments and brokers of the metadata image.
 
 use model::{BrokerId, LeaderEpoch, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Who has a partition, and who leads it.
+/// The replicas and leadership of one partition in the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     /// Who leads it.
@@ -39,7 +39,7 @@ impl PartitionImage {
 /// Who leads a partition that has no leader.
 pub const NOBODY: BrokerId = BrokerId(-1);
 
-/// A broker of the cluster.
+/// A registered broker in the metadata image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerImage {
     /// In which it is registered.

@@ -1,5 +1,7 @@
-//! Which changes of a cluster somebody may ask for: what a request names and its sender may not change is taken out of it, and
-//! refused in the answer. Brokers that decide alone do this, and controllers.
+//! Per-resource authorization of admin requests, for standalone brokers and controllers.
+//!
+//! Resources that the principal may not change are removed from the request before it is processed,
+//! and are added to the response with an authorization error.
 
 use crate::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use auth::acl::{CLUSTER, Kind, Operation};
@@ -18,7 +20,7 @@ use wire::messages::{
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
-/// Somebody's rights, and what topics are called.
+/// A principal's permissions, with the lookup of topic names that ACL checks need.
 pub struct Permits<'p> {
     /// Whether somebody may do something with a thing.
     pub may: &'p dyn Fn(Operation, Kind, &str) -> bool,
@@ -77,7 +79,7 @@ pub fn to_cluster(key: ApiKey) -> Option<Operation> {
     })
 }
 
-/// What was taken out of a request.
+/// The unauthorized entries that were removed from a request, kept for its response.
 #[derive(Debug, Default)]
 pub struct Withheld<A> {
     /// An answer with that alone.
@@ -92,9 +94,9 @@ impl<A> Withheld<A> {
     }
 }
 
-/// A request of which one may be allowed a part.
+/// A request whose resources are authorized individually.
 pub trait InParts {
-    /// Its answer.
+    /// The response type of the request.
     type Answer;
 
     /// Takes out what is not allowed.

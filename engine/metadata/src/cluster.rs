@@ -29,7 +29,7 @@ pub struct ClusterTopic {
     pub partitions: BTreeMap<i32, PartitionImage>,
 }
 
-/// See the file's first line.
+/// A broker's view of the cluster, built by replaying committed metadata records in order.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     /// All that are registered, fenced ones, too.
@@ -72,7 +72,7 @@ impl Cluster {
             }
             R::TopicRecord(record) => {
                 let name = TopicName::new(&record.name)
-                    .ok_or_else(|| format!("{:?} is no name of a topic", record.name))?;
+                    .ok_or_else(|| format!("{:?} is not a valid topic name", record.name))?;
                 let topic = ClusterTopic { name, partitions: BTreeMap::new() };
                 self.topics.insert(record.topic_id, topic);
             }
@@ -150,9 +150,9 @@ impl Cluster {
 
     fn broker(&mut self, id: i32) -> Result<&mut BrokerImage, String> {
         let broker = self.brokers.get_mut(&BrokerId(id));
-        broker
-            .map(Arc::make_mut)
-            .ok_or_else(|| format!("broker {id} changes, and is not registered"))
+        broker.map(Arc::make_mut).ok_or_else(|| {
+            format!("a metadata record changes broker {id}, which is not registered")
+        })
     }
 
     fn fence(&mut self, id: i32, is_fenced: bool) -> Result<(), String> {
@@ -164,7 +164,10 @@ impl Cluster {
         let broker = self.broker(record.broker_id)?;
         if broker.epoch != record.broker_epoch {
             let (id, epoch) = (record.broker_id, record.broker_epoch);
-            return Err(format!("broker {id} changes in epoch {epoch}, and has {}", broker.epoch));
+            return Err(format!(
+                "a metadata record changes broker {id} in epoch {epoch}, but its epoch is {}",
+                broker.epoch
+            ));
         }
         if record.fenced != 0 {
             broker.is_fenced = record.fenced > 0;
@@ -204,7 +207,7 @@ fn set(values: &mut SettingValues, name: String, value: Option<String>) {
 }
 
 fn unknown(topic: TopicId) -> String {
-    format!("a record speaks of a partition of topic id {topic}, which is not there")
+    format!("a metadata record refers to an unknown partition of topic id {topic}")
 }
 
 fn ids(ids: &[i32]) -> Arc<[BrokerId]> {

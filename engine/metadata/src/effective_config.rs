@@ -1,4 +1,5 @@
-//! The settings in force for a topic, and what they mean for those who write, keep and compact.
+//! The effective configuration of a topic, and the write, retention and compaction rules derived
+//! from it.
 
 use crate::topic_settings::{TopicSetting, default_name, setting};
 use model::limits::SEGMENT_BYTES_MAX;
@@ -6,10 +7,10 @@ use model::{Compression, LogSettings, Retention};
 use partition::Durability;
 use std::collections::BTreeMap;
 
-/// Settings that were set, by Kafka's names; each was checked when it was.
+/// Explicitly set values by Kafka's setting names. Each value was validated when it was set.
 pub type SettingValues = BTreeMap<String, String>;
 
-/// Where a value comes from.
+/// The configuration level that a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// Set on the topic.
@@ -32,7 +33,7 @@ impl Source {
     }
 }
 
-/// A value of a setting: the name by which it was set, what it is, who set it.
+/// A setting's value, with its source and the name under which it was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
     /// The topic's name of the setting, or the broker's.
@@ -43,7 +44,7 @@ pub struct Value {
     pub source: Source,
 }
 
-/// The settings of a topic over those of the broker.
+/// A topic's configuration layered over the broker's defaults.
 #[derive(Clone, Copy, Debug)]
 pub struct EffectiveConfig<'a> {
     /// Set on the topic.
@@ -52,7 +53,7 @@ pub struct EffectiveConfig<'a> {
     pub on_broker: &'a SettingValues,
 }
 
-/// What a topic's settings mean for those who write to it.
+/// The topic settings that the produce path applies.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteRules {
     /// `max.message.bytes`.
@@ -85,7 +86,7 @@ pub struct CompactionRules {
     pub delete_retention_ms: i64,
 }
 
-/// When a partition's records are made safe.
+/// The topic settings that determine when records are fsynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flushing {
     /// `weir.durability`.

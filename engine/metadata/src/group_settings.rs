@@ -29,133 +29,140 @@ pub const GROUP_SETTINGS: &[GroupSetting] = &[
         Some("group.consumer.heartbeat.interval.ms"),
         "5000",
         Kind::Number(1, INT_MAX),
-        "How often members of the consumer protocol are told to come",
+        "The heartbeat interval for members of a group that uses the consumer protocol",
     ),
     setting_of(
         "consumer.session.timeout.ms",
         Some("group.consumer.session.timeout.ms"),
         "45000",
         Kind::Number(1, INT_MAX),
-        "A member of the consumer protocol that is silent for so long is out of its group",
+        "The coordinator removes a consumer protocol member that sends no heartbeat within this \
+         time",
     ),
     setting_of(
         "errors.deadletterqueue.copy.record.enable",
         None,
         "false",
         Kind::Flag,
-        "Whether a dead letter has what the record had, beside where it comes from",
+        "Whether a dead letter includes the content of the original record as well as its origin",
     ),
     setting_of(
         "errors.deadletterqueue.topic.name",
         None,
         "",
         Kind::TopicName,
-        "Topic that records go to which a share group gives up (KIP-1191); empty: none",
+        "The dead letter topic for records that a share group discards (KIP-1191); empty disables \
+         it",
     ),
     setting_of(
         "share.auto.offset.reset",
         None,
         "latest",
         Kind::Start,
-        "Where a share group begins with a partition that it does not know: latest, earliest or by_duration:P1DT2H",
+        "Where a share group starts in a partition without a start offset: latest, earliest or \
+         by_duration:P1DT2H",
     ),
     setting_of(
         "share.delivery.count.limit",
         Some("group.share.delivery.count.limit"),
         "5",
         Kind::Number(2, INT_MAX),
-        "How often a record is given to a member of a share group before it is given up",
+        "The maximum number of delivery attempts before a share group archives a record",
     ),
     setting_of(
         "share.heartbeat.interval.ms",
         Some("group.share.heartbeat.interval.ms"),
         "5000",
         Kind::Number(1, INT_MAX),
-        "How often members of a share group are told to come",
+        "The heartbeat interval for members of a share group",
     ),
     setting_of(
         "share.isolation.level",
         None,
         "read_uncommitted",
         Kind::Word(&["read_uncommitted", "read_committed"]),
-        "Whether members of a share group get records of transactions that are open or were aborted",
+        "Whether a share group receives records of open and aborted transactions",
     ),
     setting_of(
         "share.partition.max.record.locks",
         Some("group.share.partition.max.record.locks"),
         "2000",
         Kind::Number(100, INT_MAX),
-        "So many records of a partition may be in work at a time, from the first that is not done on",
+        "The maximum number of in-flight records per partition, counted from the share group's \
+         start offset",
     ),
     setting_of(
         "share.record.lock.duration.ms",
         Some("group.share.record.lock.duration.ms"),
         "30000",
         Kind::Number(1000, INT_MAX),
-        "How long a member of a share group has for records before others get them",
+        "How long a share group member holds the lock on acquired records before they are \
+         redelivered",
     ),
     setting_of(
         "share.renew.acknowledge.enable",
         None,
         "true",
         Kind::Flag,
-        "Whether members of a share group may ask for more time for records",
+        "Whether share group members may renew the locks on acquired records",
     ),
     setting_of(
         "share.session.timeout.ms",
         Some("group.share.session.timeout.ms"),
         "45000",
         Kind::Number(1, INT_MAX),
-        "A member of a share group that is silent for so long is out of it",
+        "The coordinator removes a share group member that sends no heartbeat within this time",
     ),
     setting_of(
         "streams.acceptable.recovery.lag",
         Some("group.streams.acceptable.recovery.lag"),
         "10000",
         Kind::Number(0, i64::MAX),
-        "A copy of a task's state that lacks no more records may take over",
+        "The maximum lag, in records, at which a replica of a task's state may become the active \
+         task",
     ),
     setting_of(
         "streams.heartbeat.interval.ms",
         Some("group.streams.heartbeat.interval.ms"),
         "5000",
         Kind::Number(1, INT_MAX),
-        "How often members of a streams group are told to come",
+        "The heartbeat interval for members of a streams group",
     ),
     setting_of(
         "streams.initial.rebalance.delay.ms",
         Some("group.streams.initial.rebalance.delay.ms"),
         "3000",
         Kind::Number(0, INT_MAX),
-        "How long the first member of a streams group waits for others before it gets tasks",
+        "How long the coordinator waits for more members before the first assignment of a streams \
+         group",
     ),
     setting_of(
         "streams.num.standby.replicas",
         Some("group.streams.num.standby.replicas"),
         "0",
         Kind::Number(0, 100),
-        "Standbys of each task with state in a streams group",
+        "The number of standby replicas for each stateful task of a streams group",
     ),
     setting_of(
         "streams.num.warmup.replicas",
         Some("group.streams.num.warmup.replicas"),
         "2",
         Kind::Number(0, 1000),
-        "Tasks of a streams group that may be on their way to another member at a time",
+        "The maximum number of warm-up tasks in a streams group at one time",
     ),
     setting_of(
         "streams.session.timeout.ms",
         Some("group.streams.session.timeout.ms"),
         "45000",
         Kind::Number(1, INT_MAX),
-        "A member of a streams group that is silent for so long is out of it",
+        "The coordinator removes a streams group member that sends no heartbeat within this time",
     ),
     setting_of(
         "streams.task.offset.interval.ms",
         Some("group.streams.task.offset.interval.ms"),
         "60000",
         Kind::Number(1, INT_MAX),
-        "How often members of a streams group tell how far their copies are",
+        "How often members of a streams group report their task offsets",
     ),
 ];
 
@@ -176,7 +183,7 @@ pub fn read(name: &str, value: &str) -> Result<String, String> {
     let setting = setting(name)?;
     if value.len() > SETTING_BYTES_MAX {
         return Err(format!(
-            "{name}: a value of {} bytes; {SETTING_BYTES_MAX} at most",
+            "{name}: the value has {} bytes; the limit is {SETTING_BYTES_MAX}",
             value.len()
         ));
     }
@@ -278,7 +285,8 @@ pub fn check_together(on_group: &SettingValues, on_broker: &SettingValues) -> Re
             [&interval, &session].map(|name| number(on_group, on_broker, name));
         if session_ms <= interval_ms {
             return Err(format!(
-                "{interval}={interval_ms} is not below {session}={session_ms}: members would be out before they come"
+                "{interval}={interval_ms} is not below {session}={session_ms}, so sessions would \
+                 expire between heartbeats"
             ));
         }
     }

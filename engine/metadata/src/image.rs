@@ -388,8 +388,9 @@ impl MetadataImage {
             if set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
                 image.tiered.insert(*id);
                 unknown.push(format!(
-                    "topic {} is tiered ({TIERED}), which is not supported: this broker copies none of its partitions \
-                     that it is not in sync with; cancel moves to it, and move away what it has",
+                    "topic {} is tiered ({TIERED}), which is not supported: this broker \
+                     replicates only the partitions for which it is already in the ISR; cancel \
+                     reassignments to this broker, and move its replicas of the topic away",
                     topic.name
                 ));
             }

@@ -1,6 +1,7 @@
-//! Which topics there are, who has them, and what their settings mean: the image that every shard sees, and changes of it.
+//! The metadata image that all shards read: topics, assignments and configuration.
 //!
-//! In: topics, settings, a change; records of a cluster's metadata. Out: an image, changed topics, or a refusal. Never: disk, sockets, clock, requests.
+//! In: topics, settings, changes, metadata records. Out: an image, changed topics, or an error.
+//! Never: disk, sockets, clock, requests.
 #![forbid(unsafe_code)]
 
 pub mod alterations;

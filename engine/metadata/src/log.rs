@@ -16,7 +16,7 @@ struct Waiting {
     bytes: Vec<u8>,
 }
 
-/// See the file's first line.
+/// A Raft observer's view of the metadata log. Records are applied only after they are committed.
 #[derive(Default)]
 pub struct MetadataLog {
     cluster: Cluster,
@@ -59,10 +59,12 @@ impl MetadataLog {
             let (end, _) = self.end();
             let (base, last) = (batch.base_offset().0, batch.last_offset().0);
             if !batch.crc_matches() || last < base {
-                return Err(format!("the metadata batch at {base} came damaged"));
+                return Err(format!("the fetched metadata batch at offset {base} is corrupt"));
             }
             if base != end {
-                return Err(format!("metadata from {base} on came, and {end} was asked for"));
+                return Err(format!(
+                    "the fetched metadata starts at offset {base}, but offset {end} was requested"
+                ));
             }
             let epoch = batch.leader_epoch().0;
             let bytes_of = bytes[..bytes.len() - rest.len()].to_vec();
@@ -88,7 +90,8 @@ impl MetadataLog {
         if end < self.applied.0 || epoch < self.applied.1 {
             let applied = self.applied.0;
             return Err(format!(
-                "the controllers lost metadata from {end} on, which was committed up to {applied}"
+                "the controllers lost metadata from offset {end}, although it was committed up to \
+                 {applied}"
             ));
         }
         Ok(())
@@ -120,7 +123,7 @@ impl MetadataLog {
         let (mut cluster, mut kinds, mut rest) = (Cluster::default(), Vec::new(), snapshot);
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
             if !batch.crc_matches() {
-                return Err(format!("the snapshot of metadata up to {end} came damaged"));
+                return Err(format!("the fetched metadata snapshot at offset {end} is corrupt"));
             }
             kinds.extend(control_kinds(batch)?);
             apply(&mut cluster, &rest[..rest.len() - behind.len()])?;
@@ -129,7 +132,7 @@ impl MetadataLog {
         let is_whole =
             rest.is_empty() && kinds.first() == Some(&HEADER) && kinds.last() == Some(&FOOTER);
         if !is_whole {
-            return Err(format!("the snapshot of metadata up to {end} is cut short"));
+            return Err(format!("the fetched metadata snapshot at offset {end} is truncated"));
         }
         (self.cluster, self.applied) = (cluster, (end, epoch));
         self.waiting.clear();
@@ -143,7 +146,7 @@ fn control_kinds(batch: RecordBatch<'_>) -> Result<Vec<i16>, String> {
     if batch.is_control() {
         for record in records(batch)? {
             let kind = record.0.get(2..4).and_then(|bytes| bytes.try_into().ok());
-            kinds.push(i16::from_be_bytes(kind.ok_or("a control record of metadata has no kind")?));
+            kinds.push(i16::from_be_bytes(kind.ok_or("a metadata control record has no type")?));
         }
     }
     Ok(kinds)
@@ -154,7 +157,7 @@ fn control_kinds(batch: RecordBatch<'_>) -> Result<Vec<i16>, String> {
 /// # Errors
 /// It cannot be read.
 pub fn records(batch: RecordBatch<'_>) -> Result<Vec<(Vec<u8>, Vec<u8>)>, String> {
-    let damaged = || format!("the metadata batch at {} cannot be read", batch.base_offset());
+    let damaged = || format!("the metadata batch at offset {} cannot be read", batch.base_offset());
     let mut scratch = Vec::new();
     let records = batch.records(&mut scratch).map_err(|_| damaged())?;
     let read = records.map(|record| {
@@ -173,7 +176,7 @@ fn apply(cluster: &mut Cluster, bytes: &[u8]) -> Result<bool, String> {
     for (key, value) in if batch.is_control() { records(batch)? } else { Vec::new() } {
         let told = KRaftVersion::read_from(&key, &value);
         if let Some(told) =
-            told.map_err(|error| format!("{KRAFT_VERSION} of the metadata: {error}"))?
+            told.map_err(|error| format!("the {KRAFT_VERSION} record cannot be read: {error}"))?
         {
             cluster.features.insert(KRAFT_VERSION.to_owned(), told.k_raft_version);
             changed = true;
@@ -197,8 +200,8 @@ pub fn records_of(batch: RecordBatch<'_>) -> Result<Vec<MetadataRecord>, String>
     let read = |(_, value): (Vec<u8>, Vec<u8>)| {
         MetadataRecord::decode(&value).map_err(|error| {
             format!(
-                "{error}: the cluster's metadata.version is newer than this program; upgrade it, or move the broker out of \
-                 the cluster"
+                "{error}: the cluster's metadata.version is newer than this release supports; \
+                 upgrade Weir, or remove the broker from the cluster"
             )
         })
     };
@@ -264,11 +267,11 @@ mod tests {
         let whole = [control(3, 0), batch(1, 1, &["a"]), control(4, 2)].concat();
         let mut log = MetadataLog::default();
         for bytes in 0..whole.len() {
-            assert!(log.load(&whole[..bytes], 9, 1).unwrap_err().contains("cut short"));
+            assert!(log.load(&whole[..bytes], 9, 1).unwrap_err().contains("is truncated"));
             assert_eq!((log.applied(), log.cluster().topics.len()), (0, 0));
         }
         log.load(&whole, 9, 1).unwrap();
         assert_eq!((log.applied(), log.cluster().topics.len()), (9, 1));
-        assert!(log.load(&whole, 8, 2).unwrap_err().contains("lost metadata from 8 on"));
+        assert!(log.load(&whole, 8, 2).unwrap_err().contains("lost metadata from offset 8,"));
     }
 }

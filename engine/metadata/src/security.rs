@@ -1,5 +1,4 @@
-//! Who may log in, and who may do what, as the metadata of a cluster says it: users with what is kept of their passwords, and
-//! rules.
+//! The security part of the cluster metadata: SCRAM credentials and ACLs.
 
 use crate::quotas::Quotas;
 use auth::acl::Acl;
@@ -12,7 +11,7 @@ use wire::metadata_records::{
     UserScramCredentialRecord,
 };
 
-/// See the file's first line.
+/// The SCRAM credentials and ACLs that result from replaying metadata records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecurityMetadata {
     /// Who may do what.
@@ -100,7 +99,7 @@ impl SecurityMetadata {
                     record.permission_type,
                 );
                 let acl =
-                    acl.map_err(|why| format!("an ACL of the cluster is not known: {why}"))?;
+                    acl.map_err(|why| format!("the cluster has an unsupported ACL: {why}"))?;
                 self.acls.insert(record.id.0, acl);
             }
             R::RemoveAccessControlEntryRecord(record) => drop(self.acls.remove(&record.id.0)),
@@ -137,8 +136,9 @@ impl SecurityMetadata {
 }
 
 fn hash_of(mechanism: i8) -> Result<Hash, String> {
-    Hash::of(mechanism)
-        .ok_or_else(|| format!("a user logs in by mechanism {mechanism}, which is not known"))
+    Hash::of(mechanism).ok_or_else(|| {
+        format!("a user has a credential for the unknown SCRAM mechanism {mechanism}")
+    })
 }
 
 /// The record of a rule.

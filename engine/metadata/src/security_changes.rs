@@ -1,4 +1,4 @@
-//! What clients ask of rules and users: the answers, and the records that make them true.
+//! Turns ACL and SCRAM admin requests into responses and the metadata records that implement them.
 
 use crate::security::{SecurityMetadata, acl_record, user_record};
 use auth::acl::{Acl, Filter};
@@ -39,7 +39,7 @@ pub fn create_acls(
             return Ok(());
         }
         if known.acls.len() + new.len() >= EACH_MAX {
-            let why = format!("there are {EACH_MAX} ACLs, as many as may be");
+            let why = format!("the cluster has reached the limit of {EACH_MAX} ACLs");
             return Err((ErrorCode::PolicyViolation, why));
         }
         records.push(acl_record(fresh_id(), &acl));
@@ -182,7 +182,7 @@ pub fn alter_users(
     for one in &asked.deletions {
         let deleted = mechanism(&one.name, one.mechanism).and_then(|hash| {
             if known.credential(hash, &one.name).is_none() {
-                let why = "there is no such credential".to_owned();
+                let why = "the credential does not exist".to_owned();
                 return Err((ErrorCode::ResourceNotFound, why));
             }
             let (name, mechanism) = (one.name.clone(), one.mechanism);
@@ -196,7 +196,7 @@ pub fn alter_users(
         let is_new = !known.users.contains_key(&one.name);
         let made = match is_full && is_new {
             true => {
-                let why = format!("there are {EACH_MAX} users, as many as may be");
+                let why = format!("the cluster has reached the limit of {EACH_MAX} users");
                 Err((ErrorCode::PolicyViolation, why))
             }
             false => upsert(one),
@@ -226,10 +226,10 @@ pub fn alter_users(
 
 fn mechanism(user: &str, number: i8) -> Result<Hash, (ErrorCode, String)> {
     if user.is_empty() {
-        return Err((ErrorCode::UnacceptableCredential, "the user has no name".to_owned()));
+        return Err((ErrorCode::UnacceptableCredential, "the user name is empty".to_owned()));
     }
     let unknown = || {
-        let why = format!("SCRAM mechanism {number} is none");
+        let why = format!("SCRAM mechanism {number} is not supported");
         (ErrorCode::UnsupportedSaslMechanism, why)
     };
     Hash::of(number).ok_or_else(unknown)
@@ -240,7 +240,10 @@ fn upsert(one: &ScramUpsertion) -> Result<MetadataRecord, (ErrorCode, String)> {
     let iterations = u32::try_from(one.iterations).ok().filter(|n| ITERATIONS.contains(n));
     let iterations = iterations.ok_or_else(|| {
         let (low, high) = (ITERATIONS.start(), ITERATIONS.end());
-        let why = format!("{} iterations are not from {low} to {high}", one.iterations);
+        let why = format!(
+            "{} iterations are outside the allowed range of {low} to {high}",
+            one.iterations
+        );
         (ErrorCode::UnacceptableCredential, why)
     })?;
     let credential = Credential::new(hash, one.salt.clone(), &one.salted_password, iterations);
@@ -275,7 +278,7 @@ pub fn describe_users(
                 refused(ErrorCode::DuplicateResource, "the request names this user twice")
             }
             Some(of) => ScramUserResult { credential_infos: infos(of), ..told },
-            None => refused(ErrorCode::ResourceNotFound, "there is no such user"),
+            None => refused(ErrorCode::ResourceNotFound, "the user does not exist"),
         }
     };
     let results = match named.is_empty() {

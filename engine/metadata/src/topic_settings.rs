@@ -89,7 +89,7 @@ impl Kind {
                 if numbers {
                     Ok(value.to_owned())
                 } else {
-                    Err("a version, as 2.8, is expected".to_owned())
+                    Err("a version such as 2.8 is expected".to_owned())
                 }
             }
             Self::Flag => one_of(&["true", "false"], &value.to_ascii_lowercase()),
@@ -111,7 +111,7 @@ impl Kind {
             }
             Self::Start => match value.strip_prefix("by_duration:") {
                 Some(back) if duration_ms(back).is_some() => Ok(value.to_owned()),
-                Some(_) => Err("a duration, as by_duration:P1DT2H, is expected".to_owned()),
+                Some(_) => Err("a duration such as by_duration:P1DT2H is expected".to_owned()),
                 None => one_of(&["latest", "earliest", "by_duration:P1DT2H"], value),
             },
             Self::TopicName if value.is_empty() => Ok(String::new()),
@@ -175,84 +175,91 @@ macro_rules! topic_settings {
 
 topic_settings! {
     "cleanup.policy", Some("log.cleanup.policy"), "delete", Kind::Words(&["delete", "compact"]),
-        "What happens to old records: delete obeys retention.*, compact keeps the newest of each key";
+        "How old records are removed: delete applies retention.*, and compact keeps the latest \
+         record of each key";
     "compression.gzip.level", None, "-1", Kind::Number(-1, 9),
-        "Without effect: what the broker compresses it compresses at the codec's usual level";
-    "compression.lz4.level", None, "9", Kind::Number(1, 17), "Without effect, as compression.gzip.level";
+        "Has no effect: the broker compresses at the codec's default level";
+    "compression.lz4.level", None, "9", Kind::Number(1, 17), "Has no effect: the broker compresses at the codec's default level";
     "compression.type", Some("compression.type"), "producer",
         Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
-        "Codec that batches are kept in; producer: as they were sent";
+        "The compression codec of stored batches; producer keeps the codec that the producer used";
     "compression.zstd.level", None, "3", Kind::Number(-131_072, 22),
-        "Without effect, as compression.gzip.level";
+        "Has no effect: the broker compresses at the codec's default level";
     "delete.retention.ms", Some("log.cleaner.delete.retention.ms"), "86400000", Kind::Number(0, MAX),
-        "How long compaction keeps tombstones, and markers of transactions without records";
+        "How long compaction keeps tombstones and the markers of empty transactions";
     TAKES_DEAD_LETTERS, None, "false", Kind::Flag,
-        "Whether share groups may have the topic as their dead letter queue";
+        "Whether share groups may use the topic as their dead letter queue";
     "file.delete.delay.ms", None, "60000", Kind::Number(0, MAX),
-        "Without effect: files are deleted at once";
+        "Has no effect: the broker deletes files immediately";
     "flush.messages", Some("log.flush.interval.messages"), NEVER, Kind::Number(1, MAX),
-        "Records are synced once this many are not, whatever acks";
+        "The broker fsyncs a partition when it has this number of unsynced records, regardless of \
+         acks";
     "flush.ms", Some("log.flush.interval.ms"), NEVER, Kind::Number(0, MAX),
-        "Records are synced after this long at most, whatever acks";
+        "The broker fsyncs records within this time, regardless of acks";
     "index.interval.bytes", None, "4096", Kind::Number(0, i32::MAX as i64),
-        "Without effect: the index has an entry for each 32 KiB";
+        "Has no effect: the index has one entry per 32 KiB";
     "follower.replication.throttled.replicas", None, "", Kind::Replicas,
-        "Replicas, as PARTITION:BROKER,... or *, that copy no faster than follower.replication.throttled.rate of \
-         their brokers until they are in sync; without effect on one node";
+        "The replicas (PARTITION:BROKER,... or *) to which follower.replication.throttled.rate \
+         applies while they are outside the ISR; has no effect on a single broker";
     "leader.replication.throttled.replicas", None, "", Kind::Replicas,
-        "The same of those who are copied: leader.replication.throttled.rate";
-    "local.retention.bytes", None, "-2", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
-    "local.retention.ms", None, "-2", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
+        "The replicas (PARTITION:BROKER,... or *) to which leader.replication.throttled.rate \
+         applies when they serve followers outside the ISR";
+    "local.retention.bytes", None, "-2", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
+    "local.retention.ms", None, "-2", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
     "max.compaction.lag.ms", Some("log.cleaner.max.compaction.lag.ms"), NEVER, Kind::Number(1, MAX),
-        "A record that is not the newest of its key is compacted away after about this long";
+        "The approximate maximum time before compaction removes a superseded record";
     "max.decompressed.message.bytes", None, "2147483639", Kind::Number(1, 2_147_483_639),
-        "Without effect: one bound holds for what any batch takes decompressed";
+        "Has no effect: one fixed limit applies to the decompressed size of all batches";
     "max.message.bytes", Some("message.max.bytes"), "1048588", Kind::Number(0, i32::MAX as i64),
-        "Largest record batch, header included";
+        "The maximum size of a record batch, including its header";
     "message.format.version", None, "3.0-IV1", Kind::Version,
-        "Without effect: records are kept in format 2, which every client since 0.11 speaks";
+        "Has no effect: records are stored in format 2, which all clients since Kafka 0.11 \
+         support";
     "message.timestamp.after.max.ms", Some("log.message.timestamp.after.max.ms"), "3600000", Kind::Number(0, MAX),
-        "A batch with a CreateTime further ahead of the broker's clock is refused";
+        "The broker rejects a batch whose CreateTime is ahead of its clock by more than this time";
     "message.timestamp.before.max.ms", Some("log.message.timestamp.before.max.ms"), NEVER, Kind::Number(0, MAX),
-        "A batch with a CreateTime further behind the broker's clock is refused";
+        "The broker rejects a batch whose CreateTime is behind its clock by more than this time";
     "message.timestamp.type", Some("log.message.timestamp.type"), "CreateTime",
         Kind::Word(&["CreateTime", "LogAppendTime"]),
-        "Whose timestamps records carry: their producer's, or the broker's at the append";
+        "Whether records carry the producer's timestamp (CreateTime) or the broker's \
+         (LogAppendTime)";
     "min.cleanable.dirty.ratio", Some("log.cleaner.min.cleanable.ratio"), "0.5", Kind::Ratio,
-        "A log is compacted once this part of its closed files was not yet";
+        "The broker compacts a log when this fraction of its closed segments is uncompacted";
     "min.compaction.lag.ms", Some("log.cleaner.min.compaction.lag.ms"), "0", Kind::Number(0, MAX),
-        "Records written more recently than this are not compacted";
+        "The minimum age of a record before compaction may remove it";
     "min.insync.replicas", Some("min.insync.replicas"), "1", Kind::Number(1, i32::MAX as i64),
-        "Replicas that must be in sync for acks=all";
+        "The minimum ISR size at which the leader accepts acks=all writes";
     "preallocate", None, "false", Kind::Flag,
-        "Without effect: space is always taken ahead";
-    "remote.copy.lag.bytes", None, "-1", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
-    "remote.copy.lag.ms", None, "0", Kind::Number(-2, MAX), "Without effect: there is no remote storage";
-    "remote.log.copy.disable", None, "false", Kind::Flag, "Without effect: there is no remote storage";
-    "remote.log.delete.on.disable", None, "false", Kind::Flag, "Without effect: there is no remote storage";
-    "remote.storage.enable", None, "false", Kind::Off, "There is no remote storage";
+        "Has no effect: the broker always preallocates space";
+    "remote.copy.lag.bytes", None, "-1", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
+    "remote.copy.lag.ms", None, "0", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
+    "remote.log.copy.disable", None, "false", Kind::Flag, "Has no effect: tiered storage is not supported";
+    "remote.log.delete.on.disable", None, "false", Kind::Flag, "Has no effect: tiered storage is not supported";
+    "remote.storage.enable", None, "false", Kind::Off, "Tiered storage is not supported";
     "retention.bytes", Some("log.retention.bytes"), "-1", Kind::Number(i64::MIN, MAX),
-        "A partition larger than this loses its oldest log file, below 0: never";
+        "The broker deletes the oldest segments of a partition above this size; a negative value \
+         means no limit";
     "retention.ms", Some("log.retention.ms"), "604800000", Kind::Number(-1, MAX),
-        "Records older than this are deleted, -1: never";
+        "The broker deletes records older than this time; -1 means no limit";
     "segment.bytes", Some("log.segment.bytes"), "1073741824",
         Kind::Number(SEGMENT_BYTES_MIN as i64, i32::MAX as i64),
         "The broker rolls a segment before it exceeds this size, or 1 GiB if that is smaller";
     "segment.index.bytes", None, "10485760", Kind::Number(4, i32::MAX as i64),
-        "Without effect: an index is as large as its log file needs";
+        "Has no effect: an index grows with its segment";
     "segment.jitter.ms", None, "0", Kind::Number(0, MAX),
-        "Without effect";
+        "Has no effect";
     "segment.ms", Some("log.roll.ms"), "604800000", Kind::Number(1, MAX),
-        "A log file is closed once it is this old";
+        "The broker rolls a segment when it reaches this age";
     "unclean.leader.election.enable", Some("unclean.leader.election.enable"), "false", Kind::Flag,
         "Whether a replica outside the ISR may become leader as a last resort, which can lose records";
     "weir.durability", Some("weir.durability"), "acks",
         Kind::Word(&["acks", "memory", "os", "disk"]),
-        "What is answered when: acks (0 and 1: os, all: disk), or always memory, os or disk";
+        "Where a write must be before it is acknowledged: memory, os (written) or disk (fsynced); \
+         acks means os for acks=0 and 1, and disk for acks=all";
     "weir.record.validation", Some("weir.record.validation"), "uncompressed",
         Kind::Word(&["uncompressed", "all"]),
-        "Which batches are looked at record by record before they are stored: those that are not compressed or must \
-         be decompressed anyway, or all";
+        "Which batches the broker validates record by record: only those that are uncompressed or \
+         must be decompressed anyway, or all";
 }
 
 /// The setting with this name.
@@ -274,7 +281,10 @@ pub fn read(name: &str, value: &str) -> Result<String, String> {
     let is_of_replicas = matches!(value_is.kind, Kind::Replicas);
     let bytes_max = if is_of_replicas { STRING_BYTES_MAX } else { SETTING_BYTES_MAX };
     if value.len() > bytes_max {
-        return Err(format!("{name}: a value of {} bytes; {bytes_max} at most", value.len()));
+        return Err(format!(
+            "{name}: the value has {} bytes; the limit is {bytes_max}",
+            value.len()
+        ));
     }
     value_is.kind.read(value).map_err(|why| format!("{name}={value}: {why}"))
 }
@@ -294,7 +304,7 @@ pub fn nearest(name: &str, value: &str) -> (Option<String>, Option<String>) {
     match (&found.kind, value.trim().parse::<i64>()) {
         (Kind::Number(low, high), Ok(wanted)) => {
             let near = wanted.clamp(*low, *high).to_string();
-            let why = format!("{why}; {near} holds here");
+            let why = format!("{why}; this broker uses {near}");
             (Some(near), Some(why))
         }
         _ => (None, Some(why)),
@@ -360,9 +370,9 @@ mod tests {
         };
         let name = "leader.replication.throttled.replicas";
         assert_eq!(read(name, &all(1_000)), Ok(all(1_000)));
-        assert!(read(name, &all(2_000)).unwrap_err().ends_with("32767 at most"));
+        assert!(read(name, &all(2_000)).unwrap_err().ends_with("the limit is 32767"));
         let long = " ".repeat(SETTING_BYTES_MAX) + "delete";
-        assert!(read("cleanup.policy", &long).unwrap_err().ends_with("4096 at most"));
+        assert!(read("cleanup.policy", &long).unwrap_err().ends_with("the limit is 4096"));
     }
 
     #[test]

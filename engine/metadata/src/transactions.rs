@@ -1,8 +1,9 @@
-//! Metadata transactions (KIP-868): what stands between a begin and its end counts at the end, or never.
+//! Metadata transactions (KIP-868), whose records take effect together at the end marker or not at
+//! all.
 
 use wire::metadata_records::MetadataRecord;
 
-/// What a transaction that has begun brings.
+/// The buffered records of the open metadata transaction, if there is one.
 #[derive(Clone, Debug, Default)]
 pub struct Begun(Option<Vec<MetadataRecord>>);
 
@@ -26,12 +27,13 @@ impl Begun {
                 self.0 = Some(Vec::new());
                 Ok(Vec::new())
             }
-            MetadataRecord::EndTransactionRecord(_) => {
-                self.0.take().ok_or("a metadata transaction ends that never began".to_owned())
-            }
+            MetadataRecord::EndTransactionRecord(_) => self
+                .0
+                .take()
+                .ok_or("the metadata log ends a transaction that never began".to_owned()),
             MetadataRecord::AbortTransactionRecord(_) => {
                 let begun = self.0.take();
-                begun.ok_or("a metadata transaction is aborted that never began")?;
+                begun.ok_or("the metadata log aborts a transaction that never began")?;
                 Ok(Vec::new())
             }
             record => match &mut self.0 {

@@ -56,19 +56,19 @@ impl BatchError {
     #[must_use]
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::Length => "batchLength disagrees with the bytes received",
-            Self::OldMagic => "message format 0 or 1; version 2 is required",
+            Self::Length => "batchLength does not match the number of bytes received",
+            Self::OldMagic => "message formats 0 and 1 are not supported; version 2 is required",
             Self::Magic => "unknown magic; version 2 is required",
             Self::Crc => "the batch's CRC-32C does not match its bytes",
             Self::Codec => "unknown compression codec",
             Self::Count => "record count, last offset delta and size contradict each other",
-            Self::NotOne => "one batch for each partition is expected",
-            Self::Records => "the records are not what the batch's header says",
-            Self::ReservedField => "a field that only a broker may set was set",
-            Self::TimestampType => "a producer may not claim LogAppendTime",
+            Self::NotOne => "the request must contain exactly one batch for each partition",
+            Self::Records => "the records do not match the batch header",
+            Self::ReservedField => "the batch sets a field that only a broker may set",
+            Self::TimestampType => "a producer may not set the timestamp type LogAppendTime",
             Self::Producer => "producer id, epoch and sequence contradict each other",
             Self::TooLarge => "the batch is larger than max.message.bytes",
-            Self::Unpacked => "the records of the request unpack to more than 64 MiB",
+            Self::Unpacked => "the records of the request decompress to more than 64 MiB",
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Kafka's nouns, as values that cannot be wrong.
+//! Kafka's basic concepts as validated types: ids, offsets, record batches and error codes.
 //!
 //! In: bytes and integers. Out: typed values. Never: I/O, time, request schemas.
 #![forbid(unsafe_code)]

@@ -1,9 +1,9 @@
-//! What a batch must reach, and when its producer is answered: from `acks`, the topic's durability and who is in sync.
+//! Decides when a batch is acknowledged, from `acks`, the topic's durability setting and the ISR.
 
 use crate::leader::Level;
 use model::ErrorCode;
 
-/// Which answer a producer waits for.
+/// The `acks` value of a produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
     /// 0: none.
@@ -27,7 +27,7 @@ impl Acks {
     }
 }
 
-/// How safe a topic wants its batches before they are answered (`weir.durability`).
+/// The durability that a topic requires before a batch is acknowledged (`weir.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// As their producers' acks ask.
@@ -40,7 +40,7 @@ pub enum Durability {
     Disk,
 }
 
-/// Who has a partition.
+/// The replication state of a partition, as far as it affects acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replication {
     /// All that are to have it.
@@ -78,7 +78,7 @@ impl Replication {
     }
 }
 
-/// When a producer is answered.
+/// The point at which the producer receives its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// As soon as the batch is in memory.
@@ -89,7 +89,7 @@ pub enum Answer {
     WhenCommitted,
 }
 
-/// What is to become of a batch.
+/// The durability level that a batch must reach, and when it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Demand {
     /// Consumers see it, and all before it, once it is so safe.

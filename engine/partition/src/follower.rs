@@ -1,7 +1,8 @@
-//! What the copies of one leader's partitions do next: append, cut, begin anew, or wait.
+//! The follower's replication decisions: append, truncate, replicate from scratch, or back off.
 //!
-//! A copy is cut only where epochs show that it parts from its leader's log (KIP-101, KIP-279), never to a HighWatermark. An
-//! answer counts only for the copy that it was asked for.
+//! A replica is truncated only where leader epochs show that it diverges from the leader (KIP-101,
+//! KIP-279), never to a high watermark. A response applies only to the replica state for which it
+//! was requested.
 
 use model::{LeaderEpoch, Offset, RecordBatch, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ const GIVEN_UP_MAX: i64 = 100_000;
 /// Such a copy is let be for so long.
 const KEPT_RESTS_MS: u64 = 60_000;
 
-/// As whom a copy is made.
+/// Whether the follower fetches as a replica of its cluster or as a client of another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Manner {
     /// A client of another cluster: it sees what is committed there.
@@ -33,7 +34,7 @@ impl Manner {
     }
 }
 
-/// A copy as it is.
+/// The current position of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// Of its partition.
@@ -48,7 +49,7 @@ pub struct Position {
     pub latest_epoch: Option<LeaderEpoch>,
 }
 
-/// What is to be done to a copy that cannot simply go on.
+/// The corrective action for a replica that cannot continue at its log end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mend {
     /// All from this offset on goes.
@@ -61,7 +62,7 @@ pub enum Mend {
     Rest,
 }
 
-/// What a batch that came is to a copy.
+/// How a fetched batch relates to the follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Take {
     /// It has it.
@@ -78,7 +79,7 @@ pub enum Take {
     Append,
 }
 
-/// What a copy does whose end its source has deleted.
+/// What a follower does when its log end offset is below the source's log start offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Jump {
     /// It has nothing, and goes on where the source begins.
@@ -89,7 +90,8 @@ pub enum Jump {
     BeginAnew,
 }
 
-/// See the file's first line. Of a partition that is in sync and has nothing to do a replica keeps nothing here.
+/// The replication state of the partitions that are fetched from one leader. A replica keeps no
+/// entry for an idle partition that is in sync.
 #[derive(Debug)]
 pub struct Follower {
     manner: Manner,
@@ -309,7 +311,7 @@ impl Follower {
 
     /// Apache Kafka reads its file while it sends: who is deposed meanwhile may send what it has copied from the next leader
     /// (KAFKA-18723), and no epoch would tell afterwards where the logs part. Such a one refuses the next fetch. One that
-    /// answers has a log that is ahead of the metadata, as after `decide-alone`, and is believed.
+    /// answers has a log that is ahead of the metadata, as after `recover-quorum`, and is believed.
     fn doubts(&mut self, at: Position, batch: LeaderEpoch) -> bool {
         let asked = at.leader_epoch.filter(|asked| batch > *asked);
         asked.is_some_and(|asked| self.doubted.insert((at.id, asked)))

@@ -1,8 +1,8 @@
-//! What a leader knows of its followers: how far each is, who is in sync, and what it proposes to the controller.
+//! The leader's tracking of follower progress, and the ISR changes that it proposes.
 //!
-//! The HighWatermark waits for everybody who is in sync, and for who may be soon (KIP-497): a proposal that is on its way
-//! counts for those it adds, not for those it takes out. One proposal at a time; only an answer that surely says that it
-//! was not carried out, or a newer state of the partition, ends it.
+//! The high watermark waits for the maximal ISR (KIP-497): a pending proposal counts for the
+//! replicas that it adds, but not for those that it removes. Only one proposal is pending at a
+//! time. It ends with a definite rejection or a newer partition state.
 
 use crate::leader::Leader;
 use model::{BrokerId, Offset};
@@ -15,7 +15,7 @@ pub const LOOKS_UNTIL_SLOW: u8 = 4;
 /// So many looks it is kept out, unless it is needed: each return would hold up producers again.
 const LOOKS_KEPT_OUT: u8 = 5 * LOOKS_UNTIL_SLOW;
 
-/// Who has a partition, as the cluster's metadata says.
+/// A partition's replicas and ISR according to the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placement<'a> {
     /// Grows with each change.
@@ -30,7 +30,7 @@ pub struct Placement<'a> {
     pub is_recovering: bool,
 }
 
-/// A change of who is in sync, for the controller to decide.
+/// An ISR change that the leader sends to the controller in AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     /// The state that it changes.
@@ -39,7 +39,7 @@ pub struct Proposal {
     pub in_sync: Vec<(BrokerId, i64)>,
 }
 
-/// What became of a proposal.
+/// The outcome of a proposed ISR change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// The partition is so now.
@@ -55,7 +55,7 @@ pub enum Decision {
     Unknown,
 }
 
-/// Why a fetch of a follower counts for nothing.
+/// The reason why a follower's fetch does not count as replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotCounted {
     /// The partition is not to be there, as far as this leader knows.
@@ -64,7 +64,7 @@ pub enum NotCounted {
     OldEpoch,
 }
 
-/// A follower as it showed itself.
+/// A follower's progress, as observed from its fetches.
 #[derive(Clone, Debug, Default)]
 struct Replica {
     /// Where its log ends; `None` before its first fetch of this leader.
@@ -90,7 +90,7 @@ struct Replica {
     registered: Option<i64>,
 }
 
-/// See the file's first line.
+/// The leader's view of one partition's ISR and followers, with at most one pending proposal.
 #[derive(Debug)]
 pub struct InSyncReplicas {
     me: BrokerId,

@@ -1,9 +1,10 @@
-//! A replica's own log, and its HighWatermark: what the disk has, and no more than others have, too.
+//! A replica's log offsets and its high watermark, which local durability and replication both
+//! bound.
 
 use model::{ErrorCode, LeaderEpoch, Offset};
 use std::collections::VecDeque;
 
-/// How safe a batch must be before it is committed: what its producer asked for.
+/// The durability that a batch must reach before it is committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// The disk has it, or memory that outlives the process: survives kill -9 (`acks=0` and `acks=1`).
@@ -12,7 +13,7 @@ pub enum Level {
     Durable,
 }
 
-/// The HighWatermark moved.
+/// Signals that the high watermark advanced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advanced {
     /// Where it was.
@@ -21,7 +22,7 @@ pub struct Advanced {
     pub to: Offset,
 }
 
-/// Why a fetch or lookup is refused. Each maps to one Kafka error code.
+/// The reason why a fetch or offset lookup is rejected. Each maps to one Kafka error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchError {
     /// Below the log start or above the log end (`OFFSET_OUT_OF_RANGE`).
@@ -44,11 +45,12 @@ impl FetchError {
     }
 }
 
-/// Leader state of one partition.
+/// The leader state of one partition.
 ///
-/// The HighWatermark passes a batch once the batch and all before it have reached the level their
-/// producers asked for: a consumer never sees an `acks=all` record that a power cut could take. Of a partition that others
-/// have, too, it never passes what they have (`on_others`).
+/// The high watermark passes a batch once that batch and all earlier ones have reached the
+/// durability that their producers requested, so a consumer never sees an `acks=all` record that a
+/// power failure could lose. In a replicated partition it never passes the followers' offset
+/// (`on_others`).
 ///
 /// Invariant: `log_start <= high_watermark <= log_end` and `durable <= written <= log_end`.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
-//! One replica's role: what may be appended, what is committed, what may be read.
+//! The state machines of one replica: what may be appended, what is committed, and what may be
+//! read.
 //!
-//! In: append and flush results, fetch positions, epochs, what a leader answers. Out: accept or refuse, HighWatermark
-//! moves, what a copy does next. Never: disk, sockets, clock.
+//! In: append and flush results, fetch positions, epochs, leader responses. Out: admission
+//! decisions, high watermark advances, follower actions. Never: disk, sockets, clock.
 #![forbid(unsafe_code)]
 
 mod acks;

@@ -1,8 +1,8 @@
-//! What a partition knows of its producers: the last batches of each, for exact de-duplication, and
-//! the transactions that are open or aborted (KIP-98, KIP-360, KIP-890).
+//! A partition's producer state: recent batches for de-duplication, and open and aborted
+//! transactions (KIP-98, KIP-360, KIP-890).
 //!
-//! Everything here follows from the batches of the log in their order: `on_batch` is called for each,
-//! when it is appended and when the log is read at a start.
+//! The state derives from the log's batches in order: `on_batch` is called for each, on append and
+//! during recovery.
 
 use model::limits::PRODUCERS_PER_PARTITION_MAX;
 use model::{ErrorCode, Marker, Offset, Producer, ProducerId, RecordBatch};
@@ -16,7 +16,7 @@ const BATCHES_KEPT: usize = 5;
 const PROOFS_MAX: usize = 10_000;
 const PROOF_MS: i64 = 60_000;
 
-/// What is to be done with a produced batch.
+/// The result of checking a produced batch against the producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// It continues what its producer sent: append it.
@@ -25,7 +25,7 @@ pub enum Admission {
     Duplicate(KnownBatch),
 }
 
-/// A batch that is in the log.
+/// A recently appended batch, remembered to detect a retry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KnownBatch {
     /// Sequence number of its first record.
@@ -40,7 +40,7 @@ pub struct KnownBatch {
     pub append_time: i64,
 }
 
-/// An aborted transaction, as readers are told of it.
+/// An aborted transaction, as reported to `read_committed` consumers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aborted {
     /// Whose.
@@ -51,7 +51,7 @@ pub struct Aborted {
     pub last: Offset,
 }
 
-/// A producer, as it is shown.
+/// A producer's state, as reported by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShownProducer {
     /// Its id and latest epoch.
@@ -66,7 +66,8 @@ pub struct ShownProducer {
     pub open_since: Option<Offset>,
 }
 
-/// Says that the coordinator was asked about a producer's transaction, and no marker came since.
+/// A token that shows that no transaction marker arrived while the coordinator was verifying a
+/// producer's transaction (KIP-890).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
@@ -123,7 +124,8 @@ impl Entry {
     }
 }
 
-/// What an append changed, until it cannot be dropped any more.
+/// The information that reverts an append's change to the producer state, kept while the append can
+/// still be dropped.
 #[derive(Debug)]
 struct Undo {
     at: Offset,

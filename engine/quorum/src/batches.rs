@@ -1,4 +1,4 @@
-//! Batches of a metadata log, written.
+//! Encodes the record batches of the metadata log.
 
 use model::record_batch::stored_prefix;
 use model::{BatchBuilder, Compression, LeaderEpoch, Offset, RecordBatch};

@@ -1,7 +1,8 @@
-//! How a controller finds its cluster, and how a cluster begins: all who are to vote find each other once.
+//! How a controller finds its cluster or bootstraps a new one.
 //!
-//! The node with the lowest id gives the cluster its id, and only once everybody was there and has found the same others. So no two
-//! clusters begin where one was meant. Whoever comes later has the log, and votes once that says so.
+//! The node with the lowest id generates the cluster id, and only after all initial voters have
+//! discovered the same voter set. This prevents two clusters from forming. A controller that joins
+//! later is an observer until the log makes it a voter.
 
 use crate::discovery::{Found, Survey, ask, survey};
 use crate::election_state;
@@ -65,7 +66,10 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
         let is_complete = missing.is_empty() && !(may_grow && is_partial && now_ms() < settled_at);
         if let Some((cluster_id, voters)) = decide(node, &found, is_complete)? {
             let ids: Vec<String> = voters.iter().map(|one| one.id.to_string()).collect();
-            node.info(&format!("the controllers of cluster {cluster_id} are {}", ids.join(", ")));
+            node.info(&format!(
+                "Found the controller quorum. cluster_id={cluster_id} voters={}",
+                ids.join(",")
+            ));
             return Ok(Some((cluster_id, voters)));
         }
         if now_ms() >= tell_at {
@@ -73,14 +77,15 @@ async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String>
             let who = match disagrees(node, &found) {
                 _ if !missing.is_empty() => missing.join(", "),
                 Some((id, theirs)) => format!(
-                    "controller {id}, which has found {theirs:?} and not {:?}: all need the same \
-                     controller.quorum.bootstrap.servers",
+                    "controller {id}, which discovered {theirs:?} instead of {:?}; all \
+                     controllers need the same controller.quorum.bootstrap.servers",
                     node.founders.borrow()
                 ),
-                None => "the one with the lowest node.id".to_owned(),
+                None => "the controller with the lowest node.id".to_owned(),
             };
             node.warn(&format!(
-                "a new cluster begins once all of its controllers are there; waiting for {who}"
+                "A new cluster bootstraps when all of its controllers are reachable; waiting for \
+                 {who}."
             ));
         }
         timer::sleep(RETRY).await;
@@ -111,8 +116,8 @@ fn decide(
     }
     if let Some(other) = clusters.next() {
         return Err(format!(
-            "log.dirs has records of another cluster than {}, which the controllers are of: name the right ones, or give \
-             an empty directory",
+            "log.dirs has records of another cluster than the controllers' cluster {}; configure \
+             the right controllers, or use an empty directory",
             other.cluster_id
         ));
     }
@@ -120,16 +125,19 @@ fn decide(
     voters.sort();
     let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
     if ids.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(format!("the controllers have node.id={ids:?}: each needs one of its own"));
+        return Err(format!("the controllers have node.id={ids:?}; each needs a unique id"));
     }
     if let Some(named) = &node.settings.ids
         && !named.iter().all(|id| ids.contains(id))
     {
-        return Err(format!("controller.quorum.voters names {named:?}, and there are {ids:?}"));
+        return Err(format!(
+            "controller.quorum.voters lists {named:?}, but the discovered controllers are {ids:?}"
+        ));
     }
     if !ids.contains(&me.id) {
         return Err(format!(
-            "the controllers there are {ids:?}: this one, node.id={}, is not among those that the settings name",
+            "the configured controllers {ids:?} do not include this one, node.id={}; add it to \
+             the list",
             me.id
         ));
     }
@@ -144,9 +152,9 @@ fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), St
         return Ok((node.settings.new_cluster_id.clone(), voters));
     };
     Err(format!(
-        "log.dirs has records of cluster {before}, and neither {} nor another controller has its metadata: bring back \
-         {LOG_DIR} there (metadata.log.dir), or name a controller that has it (controller.quorum.bootstrap.servers); \
-         nothing was changed",
+        "log.dirs has records of cluster {before}, and neither {} nor another controller has its \
+         metadata; restore {LOG_DIR} in metadata.log.dir, or add a controller that has it to \
+         controller.quorum.bootstrap.servers; nothing was changed",
         node.settings.dir.display()
     ))
 }
@@ -156,8 +164,9 @@ fn warn_if_it_names_nobody(node: &Node) {
     let own = node.me().address();
     if node.voters().1.len() > 1 && node.settings.servers.iter().all(|server| *server == own) {
         node.warn(
-            "controller.quorum.bootstrap.servers names none of the other controllers: name all of them, or with a new disk \
-             this node begins a cluster of its own",
+            "The setting controller.quorum.bootstrap.servers lists none of the other controllers. \
+             List all of them, or this node will bootstrap a separate cluster after a disk \
+             replacement.",
         );
     }
 }
@@ -174,11 +183,12 @@ pub(crate) async fn look_for_strangers(node: Rc<Node>) {
         for server in servers.iter().filter(|_| is_alone()) {
             let of = ask(&node.settings, server).await.map(|found| found.cluster_id);
             let other = of.filter(|of| !of.is_empty() && *of != own);
-            strangers.extend(other.map(|of| format!("{server} of {of}")));
+            strangers.extend(other.map(|of| format!("{server} belongs to {of}")));
         }
         let why = format!(
-            "{} is of cluster {own}, but {}: give this node its own directories or empty ones, or name the controllers of \
-             its cluster (controller.quorum.bootstrap.servers)",
+            "{} belongs to cluster {own}, but {}; start this node with its own or empty \
+             directories, or list the controllers of its cluster in \
+             controller.quorum.bootstrap.servers",
             node.settings.dir.display(),
             strangers.join(", ")
         );
@@ -188,7 +198,7 @@ pub(crate) async fn look_for_strangers(node: Rc<Node>) {
             many if is_start && many > 1 && many + 1 >= servers.len() && is_alone() => {
                 return node.fail(why);
             }
-            _ => node.warn(&why),
+            _ => node.warn(&format!("The cluster ids do not match: {why}.")),
         }
         is_start = false;
         timer::sleep(Duration::from_millis(TELL_EVERY_MS)).await;

@@ -1,7 +1,8 @@
-//! The connections of a controller: how many there may be, and how much memory they may take.
+//! Limits on the number and memory of a controller's inbound connections.
 //!
-//! Controllers and brokers speak every few seconds, and send at once what they have to say. So whoever has never said anything
-//! goes first when there are too many, then whoever was silent for longest, and whoever has been sending a large request for longest when these take too much.
+//! Controllers and brokers send complete requests every few seconds. At the connection limit, a
+//! connection that never sent a request is therefore closed first, then the one idle for longest.
+//! At the memory limit, the oldest incomplete large request is dropped.
 
 use runtime::clock::Nanos;
 use runtime::socket::Socket;
@@ -14,14 +15,14 @@ const SMALL_BYTES: usize = 64 * 1024;
 /// Of all larger requests together, while they come.
 const LARGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Whoever is connected.
+/// The open inbound connections of a controller, tracked to enforce the limits.
 pub(crate) struct Connections {
     max: usize,
     count: Cell<u64>,
     all: RefCell<BTreeMap<u64, Rc<InboundConnection>>>,
 }
 
-/// One connection.
+/// One inbound connection that counts towards the controller's limits.
 pub(crate) struct InboundConnection {
     pub(crate) socket: Rc<Socket>,
     number: u64,

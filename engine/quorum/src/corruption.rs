@@ -1,7 +1,8 @@
-//! Tells rot in the file of the log from a last write that a crash has torn.
+//! Distinguishes corruption of the metadata log from a final write that a crash tore.
 //!
-//! A torn write was never counted on, and is cut off. What has rotted others may count on. Writes are appended and synced
-//! one by one, so a torn one ends early, or has sectors of zeroes.
+//! A torn write was never acknowledged and can be truncated, whereas corrupt data may be committed.
+//! Writes are appended and fsynced one at a time, so a torn write ends early or contains zeroed
+//! sectors.
 
 use model::record_batch::CRC_COVERS_FROM;
 use model::{RecordBatch, crc32c};

@@ -1,4 +1,4 @@
-//! What a controller says of its cluster's controllers to whoever asks, also while it has found none.
+//! Describes the controller quorum to clients and peers, even before the cluster has bootstrapped.
 
 use crate::discovery::CONTROLLERS;
 use crate::fetches::METADATA_PARTITION;
@@ -18,7 +18,7 @@ pub(crate) fn cluster(node: &Node, asked: &DescribeClusterRequest) -> DescribeCl
     if asked.endpoint_type != CONTROLLERS {
         return DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.code(),
-            error_message: Some("this is a listener of controllers, not of brokers".to_owned()),
+            error_message: Some("this is a controller listener, not a broker listener".to_owned()),
             ..Default::default()
         };
     }

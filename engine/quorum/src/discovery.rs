@@ -28,7 +28,7 @@ fn settings_of(own: &node::Settings) -> Settings {
     }
 }
 
-/// What another controller says of itself and the others.
+/// Another controller's description of itself and its quorum.
 pub(crate) struct Found {
     pub(crate) cluster_id: String,
     /// Its own id, if it is active and knows what is committed.

@@ -1,4 +1,4 @@
-//! What is in memory goes to the disk: the log, and what the voter has promised.
+//! Persists the in-memory metadata log and the Raft election state.
 
 use crate::election_state;
 use crate::files::{DiskError, Files};
@@ -24,7 +24,7 @@ async fn once_there_is_space(node: &Node, error: DiskError) -> Result<(), String
     if !error.may_pass {
         return Err(error.why);
     }
-    node.warn(&format!("the controller waits: {}", error.why));
+    node.warn(&format!("The controller is waiting for free disk space. error={:?}", error.why));
     timer::sleep(LOOK_FOR_SPACE_EVERY).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a controller keeps of itself, in a file of its own: whose it is, who votes, and what it has promised.
+//! The file in which a controller persists its identity, the voters and its Raft election state.
 
 use crate::files::{DiskError, failed};
 use crate::voters::{VoterAt, as_text, key};
@@ -21,7 +21,8 @@ pub fn has_log_in(dir: &Path) -> bool {
         .is_ok_and(|names| names.iter().any(|name| name == NAME))
 }
 
-/// See the file's first line.
+/// The persistent identity of a controller. It ties a metadata directory to one node of one
+/// cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeIdentity {
     pub(crate) node_id: i32,
@@ -81,7 +82,7 @@ fn path_in(dir: &Path) -> PathBuf {
     dir.join(crate::files::LOG_DIR).join(NAME)
 }
 
-/// What a start finds.
+/// The result of reading the state file at startup.
 pub(crate) enum Read {
     /// It is a new controller.
     Nothing,
@@ -101,7 +102,7 @@ pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
             Ok(Read::Known(NodeIdentity { node_id, ..read }))
         }
         Read::Known(read) if read.node_id != node_id => Err(format!(
-            "{}: is of the controller with node.id={}, not {node_id}",
+            "{}: the file belongs to the controller with node.id={}, not {node_id}",
             path_in(dir).display(),
             read.node_id
         )),
@@ -121,7 +122,7 @@ pub(crate) async fn read_any(dir: &Path) -> Result<Read, String> {
         Err(error) => return Err(format!("{}: read failed: {error}", path.display())),
     };
     let damaged = |why| {
-        let why = format!("{}: is damaged: {why}", path.display());
+        let why = format!("{}: the file is corrupt: {why}", path.display());
         Read::Damaged(why, serde_json::from_slice(&bytes).ok())
     };
     Ok(decode(&bytes).map_or_else(damaged, Read::Known))
@@ -140,7 +141,7 @@ fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
     let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
     // Earlier versions wrote none.
     if text.rsplit_once(SEAL).is_some_and(|(fields, _)| sealed(fields) != text.trim_end()) {
-        return Err("its checksum does not fit".to_owned());
+        return Err("the checksum does not match".to_owned());
     }
     serde_json::from_str(text).map_err(|error| error.to_string())
 }

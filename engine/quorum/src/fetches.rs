@@ -1,4 +1,5 @@
-//! The log and its snapshots, for whoever fetches them: other controllers, and every broker (KIP-595, KIP-630).
+//! Serves Fetch and FetchSnapshot for the metadata log to controllers and brokers (KIP-595,
+//! KIP-630).
 
 use crate::files::check_snapshot;
 use crate::log::Snapshot;
@@ -28,7 +29,7 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Who has not fetched for so long is forgotten.
 const SEEN_FOR_MS: i64 = 5 * 60 * 1000;
 
-/// What one connection was told last, and who is at its other end.
+/// The fetch state of one connection: its peer, and what the last response reported.
 #[derive(Default)]
 pub(crate) struct Told {
     high_watermark: Cell<i64>,

@@ -1,5 +1,6 @@
-//! The metadata log on the disk, as Apache Kafka's tools read it: `__cluster_metadata-0/<offset>.log`, and a snapshot beside
-//! it, `<offset>-<epoch>.checkpoint`, once the log does not begin at 0.
+//! The metadata log on disk, in the layout that Apache Kafka's tools read:
+//! `__cluster_metadata-0/<offset>.log`, and a snapshot `<offset>-<epoch>.checkpoint` if the log
+//! starts after offset 0.
 
 use crate::corruption;
 use crate::log::{Log, Snapshot};
@@ -16,7 +17,7 @@ use std::rc::Rc;
 pub(crate) const LOG_DIR: &str = "__cluster_metadata-0";
 const WRITES: OpenOptions = OpenOptions { create: true, write: true, direct: false };
 
-/// See the file's first line.
+/// The open files of the metadata log. A lock keeps other processes out of the directory.
 pub(crate) struct Files {
     dir: PathBuf,
     file: File,
@@ -27,7 +28,7 @@ pub(crate) struct Files {
     _lock: File,
 }
 
-/// What the disk has refused.
+/// A failed disk operation on the metadata log.
 pub(crate) struct DiskError {
     pub(crate) why: String,
     /// It can be tried again: the disk was full, or too many files were open.
@@ -83,7 +84,10 @@ impl Files {
         let lock_path = dir.join("lock");
         let lock = File::open(&lock_path, WRITES).map_err(|e| failed(&lock_path, "open", &e))?;
         if !lock.try_lock().map_err(|error| failed(&lock_path, "lock", &error))? {
-            return Err(format!("{}: another process has it", dir.display()));
+            return Err(format!(
+                "{}: another process holds the lock; stop that process first",
+                dir.display()
+            ));
         }
         let names = fs::list(&dir).map_err(|error| failed(&dir, "list", &error))?;
         let bases = names.iter().filter_map(|name| name.strip_suffix(".log")?.parse::<i64>().ok());
@@ -92,7 +96,8 @@ impl Files {
         let snapshot = match ends.filter(|end| end.offset == base && base > 0).max() {
             Some(end) => read_snapshot(&dir, end).await?.map(|read| Some(Rc::new(read))),
             None if base > 0 => Err(format!(
-                "{}: the log begins at offset {base}, and the snapshot of what was before is missing",
+                "{}: the log starts at offset {base}, and the snapshot of the earlier records is \
+                 missing",
                 dir.display()
             )),
             None => Ok(None),
@@ -110,9 +115,9 @@ impl Files {
         let (whole, offset) = (log.bytes().len(), log.end().offset);
         if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset)
         {
-            let why = taken.err().unwrap_or_else(|| "no whole batch follows".to_owned());
+            let why = taken.err().unwrap_or_else(|| "no complete batch follows".to_owned());
             let why =
-                format!("{}: damaged at offset {offset}, byte {whole}: {why}", path.display());
+                format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
             return Ok((files, log, Some(why)));
         }
         files.cut(whole).await?;
@@ -231,12 +236,12 @@ pub(crate) fn check_snapshot(mut bytes: &[u8]) -> Result<(), String> {
     let mut ends = false;
     while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
         if !batch.crc_matches() {
-            return Err("the snapshot is damaged".to_owned());
+            return Err("the snapshot is corrupt".to_owned());
         }
         ends = batch.is_control();
         bytes = rest;
     }
-    if ends && bytes.is_empty() { Ok(()) } else { Err("the snapshot is cut short".to_owned()) }
+    if ends && bytes.is_empty() { Ok(()) } else { Err("the snapshot is truncated".to_owned()) }
 }
 
 #[cfg(test)]

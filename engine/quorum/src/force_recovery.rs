@@ -1,7 +1,7 @@
-//! What is left when the majority of the controllers is gone for good: the log of one of them, and its way to decide alone.
+//! Forced recovery after the permanent loss of a majority: one controller becomes the only voter.
 //!
-//! Nobody can know whether the others had committed more. So nothing here happens by itself: somebody who knows that they are
-//! gone has to say so.
+//! The lost voters may have committed records that the survivor does not have. Recovery is
+//! therefore never automatic; an operator must run `weir recover-quorum`.
 
 use crate::batches;
 use crate::election_state::{self, NodeIdentity, Read};
@@ -54,7 +54,7 @@ fn recovery_records(state: State, end: i64, stopped: &[i32], skip: i32) -> Vec<M
     records
 }
 
-/// A controller that does not run.
+/// The on-disk state of a stopped controller, opened for recovery.
 pub struct Survivor {
     dir: PathBuf,
     identity: NodeIdentity,
@@ -81,7 +81,8 @@ impl Survivor {
         };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
             format!(
-                "{}: no controller of a cluster was here; name its metadata.log.dir, or else the one of its log.dirs that has __cluster_metadata-0",
+                "{}: the directory has no controller state; specify metadata.log.dir, or the \
+                 directory of log.dirs that contains __cluster_metadata-0",
                 dir.display()
             )
         })?;

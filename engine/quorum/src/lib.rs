@@ -1,7 +1,8 @@
-//! A controller: one node of the quorum that has a cluster's metadata log.
+//! A KRaft controller node: the disk, network and timers around the metadata log.
 //!
-//! In: requests of other controllers, of brokers and of clients. Out: their answers, the log on the disk. Never: records of
-//! topics; a decision of its own (it asks `consensus` who leads, and `controller` what is to be).
+//! In: requests from controllers, brokers and clients. Out: responses, and the log on disk.
+//! Never: topic data, or decisions (`raft` elects the leader, and `controller` decides metadata
+//! changes).
 #![forbid(unsafe_code)]
 
 mod batches;

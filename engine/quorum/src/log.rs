@@ -1,4 +1,4 @@
-//! The metadata log as a voter has it in memory: what a snapshot stands for, and all that comes behind.
+//! A controller's in-memory replica of the metadata log.
 
 use crate::voters::{VoterAt, said_by};
 use controller::state::State;
@@ -7,7 +7,7 @@ use model::{RecordBatch, TopicId};
 use raft::LogEnd;
 use std::rc::Rc;
 
-/// All that the log said before its end, written anew.
+/// The metadata state at an offset, which replaces all earlier records.
 pub(crate) struct Snapshot {
     pub(crate) end: LogEnd,
     pub(crate) bytes: Vec<u8>,
@@ -34,7 +34,7 @@ struct Batch {
     behind: usize,
 }
 
-/// See the file's first line.
+/// The metadata log in memory: the latest snapshot, and the batches that follow without a gap.
 #[derive(Default)]
 pub(crate) struct Log {
     pub(crate) snapshot: Option<Rc<Snapshot>>,
@@ -101,7 +101,7 @@ impl Log {
             let (end, base) = (self.end(), batch.base_offset().0);
             let next = LogEnd { epoch: batch.leader_epoch().0, offset: batch.last_offset().0 + 1 };
             if !batch.crc_matches() || next.offset <= base {
-                return Err(format!("the metadata batch at offset {base} is damaged"));
+                return Err(format!("the metadata batch at offset {base} is corrupt"));
             }
             if base != end.offset || next.epoch < end.epoch {
                 let LogEnd { epoch, offset } = end;

@@ -1,4 +1,4 @@
-//! What a controller has, and what follows when its role changes.
+//! The shared state of a controller node, and its reactions to Raft role changes.
 
 use crate::batches;
 use crate::connections::Connections;
@@ -24,10 +24,10 @@ use transport::listener_security::ListenerSecurity;
 use wire::control_records::{ControlRecord, LeaderChange, VoterId};
 use wire::metadata_records::MetadataRecord;
 
-/// Writes a line to the log: whether it is a warning, and the text.
+/// The logging callback. Its arguments are whether the line is a warning, and the text.
 pub type Tell = Arc<dyn Fn(bool, &str) + Send + Sync>;
 
-/// How a controller is to be.
+/// The configuration of a controller node.
 #[derive(Clone)]
 pub struct Settings {
     /// Its `node.id`.
@@ -84,7 +84,7 @@ pub struct Settings {
     pub complain: fn(&str),
 }
 
-/// What other threads have of a controller.
+/// The part of a controller's state that other threads may access.
 #[derive(Default)]
 pub struct Handle {
     /// It is to stop.
@@ -101,7 +101,7 @@ impl Handle {
     }
 }
 
-/// Who asks for the log.
+/// A node that fetches the metadata log, as last observed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
     pub(crate) end: i64,
@@ -110,7 +110,8 @@ pub(crate) struct Seen {
     pub(crate) whole_unix_ms: i64,
 }
 
-/// See the file's first line.
+/// A running controller: its Raft state, its log and, while it is active, the controller state
+/// machine. The tasks of one thread share it.
 pub(crate) struct Node {
     pub(crate) settings: Settings,
     pub(crate) handle: Arc<Handle>,
@@ -173,7 +174,7 @@ impl Node {
     }
 
     pub(crate) fn on_connection_closed(&self, why: &str) {
-        (self.settings.complain)(&format!("a connection to the controller is closed: {why}"));
+        (self.settings.complain)(&format!("The controller closed a connection: {why}."));
     }
 
     pub(crate) fn warn(&self, text: &str) {
@@ -186,7 +187,7 @@ impl Node {
 
     /// It cannot go on.
     pub(crate) fn fail(&self, why: String) {
-        self.warn(&format!("the controller ends: {why}"));
+        self.warn(&format!("The controller is stopping: {why}."));
         let _ = self.handle.failure.set(why);
         self.changed.notify();
     }
@@ -224,7 +225,9 @@ impl Node {
         let before = self.relocated.borrow_mut().insert(logged.clone(), current.clone());
         if current != *before.as_ref().unwrap_or(&logged) {
             let (id, from, to) = (current.id, logged.address(), current.address());
-            self.info(&format!("controller {id} has moved from {from} to {to}"));
+            self.info(&format!(
+                "A controller changed its address. controller={id} from={from} to={to}"
+            ));
             self.changed.notify();
         }
     }
@@ -281,7 +284,7 @@ impl Node {
             return;
         }
         if self.active.take().is_some() {
-            self.info(&format!("this controller is not active any more, epoch {epoch}"));
+            self.info(&format!("This controller is no longer active. epoch={epoch}"));
         }
         if let Some(epoch) = leads_in
             && let Err(why) = self.become_active(epoch)
@@ -335,7 +338,7 @@ impl Node {
             overridden.iter().for_each(|line| self.warn(line));
         }
         *self.active.borrow_mut() = Some((epoch, controller));
-        self.info(&format!("this controller is active in epoch {epoch}"));
+        self.info(&format!("This controller is active. epoch={epoch}"));
         self.write_decisions()
     }
 
@@ -442,8 +445,8 @@ impl Node {
         match is_alone && (state.features.is_empty() || brought.iter().all(is_known)) {
             true => Ok(()),
             false => Err(format!(
-                "{} has the metadata of a cluster that does not know the topics in log.dirs: give an empty metadata.log.dir, \
-                 or an empty directory in log.dirs",
+                "the cluster metadata in {} does not include the topics in log.dirs; use an empty \
+                 metadata.log.dir, or an empty directory in log.dirs",
                 self.settings.dir.display()
             )),
         }

@@ -1,7 +1,8 @@
-//! What a controller starts with: what its disk has, or nothing at all where that has rotted and others go on without it.
+//! Loads a controller's state at startup. Corrupt state is set aside if the quorum can continue
+//! without it.
 //!
-//! Who has lost records or a promise must not vote as who it was. It becomes a new disk, which copies the log and takes the
-//! place of the old one (`place`).
+//! A voter that lost records or its vote must not vote under its old identity. It takes a new
+//! directory id, replicates the log, and replaces its old voter entry (`voter_registration`).
 
 use crate::discovery::{self, Found};
 use crate::election_state::{self, NodeIdentity, Read};
@@ -41,14 +42,16 @@ pub(crate) async fn open(
         (Read::Damaged(why, _), _) => (None, why),
         (Read::Nothing, Some(why)) => {
             return Err(format!(
-                "{why}; no controller of Weir has kept these files, and they stay: give an empty metadata.log.dir"
+                "{why}; these files were not written by a Weir controller and are unchanged; use \
+                 an empty metadata.log.dir"
             ));
         }
     };
     let others = others(settings, known.as_ref(), &log);
     if others.is_empty() {
         return Err(format!(
-            "{why}; no other controller has a copy, and nothing was changed: `weir decide-alone {}` says what is left",
+            "{why}; no other controller has a replica, and nothing was changed; `weir \
+             recover-quorum {}` reports what can be recovered",
             settings.dir.display()
         ));
     }
@@ -56,7 +59,13 @@ pub(crate) async fn open(
     let Some(found) = until_others_decide(settings, handle, others, own, &why).await else {
         return Ok(None);
     };
-    (settings.tell)(true, &format!("{why}; it is copied from the others: replace that disk"));
+    (settings.tell)(
+        true,
+        &format!(
+            "The metadata log is unusable and will be replicated from the other controllers; replace \
+         this disk. error={why:?}"
+        ),
+    );
     let mut identity = NodeIdentity::new(settings.node_id);
     (identity.cluster_id, identity.voters) = found.joined_by(settings.node_id);
     // First: with what is left of the log it must never start as who it was.
@@ -102,8 +111,9 @@ async fn until_others_decide(
         if now_ms() >= tell_at {
             tell_at = now_ms() + TELL_EVERY_MS;
             let text = format!(
-                "{why}; it is copied once the other controllers {others:?} have elected one of them; if they never can, see \
-                 `weir decide-alone`"
+                "The metadata log is unusable and will be replicated once the other controllers \
+                 elect a leader; if they cannot, see `weir recover-quorum`. voters=\"{others:?}\" \
+                 error={why:?}"
             );
             (settings.tell)(true, &text);
         }

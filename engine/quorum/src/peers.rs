@@ -1,4 +1,4 @@
-//! What a controller asks of the others: votes, to be followed, and the log.
+//! Outbound Raft requests to other controllers: votes, epoch announcements and fetches.
 
 use crate::discovery::settings;
 use crate::fetches::{ANSWER_WITHIN, METADATA_PARTITION, fetch_snapshot};
@@ -297,11 +297,11 @@ async fn until_synced(node: &Node) -> bool {
 /// One fetch; its offset says what is here for good. Fails once another node may lead.
 async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Result<(), String> {
     if !until_synced(node).await || node.until_saved().await.is_err() {
-        return Err("it ends".to_owned());
+        return Err("the controller is stopping".to_owned());
     }
     let (leads, epoch) = node.leader();
     if leads != leader.id {
-        return Err("another node leads".to_owned());
+        return Err("the quorum leader changed".to_owned());
     }
     let LogEnd { epoch: last_fetched_epoch, offset: fetch_offset } = node.log.borrow().end();
     let partition = LogFetchPartition {
@@ -324,11 +324,11 @@ async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Re
     let version = connection.version(ApiKey::Fetch, 17)?;
     let patience = Duration::from_millis(node.settings.fetch_timeout_ms).min(ANSWER_WITHIN);
     let answer = while_it_leads(node, connection.ask_within(&request, version, patience)).await;
-    let answer: LogFetchResponse = answer.ok_or("another node leads")??;
+    let answer: LogFetchResponse = answer.ok_or("the quorum leader changed")??;
     let told = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
     if node.leader() != (leads, epoch) {
-        return Err("another node leads".to_owned());
+        return Err("the quorum leader changed".to_owned());
     }
     take(node, leader, connection, epoch, told).await
 }
@@ -357,7 +357,7 @@ async fn take(
     if told.snapshot_id.end_offset >= 0 {
         let snapshot = fetch_snapshot(node, connection, epoch, &told.snapshot_id).await?;
         if node.leader() != (leader.id, epoch) {
-            return Err("another node leads".to_owned());
+            return Err("the quorum leader changed".to_owned());
         }
         // After a start no leader has told yet what is committed.
         let noted = node.identity.borrow().synced_to.max(node.log.borrow().begin().offset);
@@ -388,7 +388,8 @@ fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), String> {
     let committed = node.high_watermark().max(noted);
     if common < committed {
         let why = format!(
-            "the controllers lost metadata from offset {common} on, which was committed up to {committed}"
+            "the controllers lost metadata from offset {common}, although it was committed up to \
+             {committed}"
         );
         node.fail(why.clone());
         return Err(why);

@@ -1,4 +1,4 @@
-//! A controller from its start to its end, and the requests that come to it.
+//! A controller's startup and shutdown, and the dispatch of its inbound requests.
 
 use crate::bootstrap;
 use crate::connections::InboundConnection;
@@ -141,7 +141,7 @@ async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
             Ok(socket) => spawn(answer_all(Rc::clone(&node), socket)),
             Err(_) if node.is_stopping() => return,
             Err(error) => {
-                node.warn(&format!("the controller cannot accept a connection: {error}"));
+                node.warn(&format!("The controller cannot accept a connection: {error}."));
                 timer::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -180,7 +180,7 @@ async fn answer_each(
             false => login.frame_bytes(buffer.bytes(), FRAME_BYTES_MAX).ok(),
         };
         let Some(wanted) = wanted.filter(|wanted| wanted.unwrap_or(0) <= FRAME_BYTES_MAX) else {
-            return node.on_connection_closed("no request of Kafka came");
+            return node.on_connection_closed("the peer did not send a valid Kafka request");
         };
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
             visitor.spoke(clock::now());
@@ -234,7 +234,7 @@ async fn answer_one(
         Turn::Answered(out) => Ok((out, None)),
         Turn::Refused(out, why) => {
             timer::sleep(node.settings.listener_security.refuses_after).await;
-            Ok((out, Some(format!("not logged in: {why}"))))
+            Ok((out, Some(format!("authentication failed: {why}"))))
         }
     }
 }

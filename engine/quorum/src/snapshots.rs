@@ -1,4 +1,4 @@
-//! Snapshots: all that the log says before an offset, written anew, so that the log does not grow for ever (KIP-630).
+//! Writes metadata snapshots, which bound the size of the log (KIP-630).
 
 use crate::batches;
 use crate::log::Snapshot;

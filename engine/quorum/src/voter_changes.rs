@@ -1,4 +1,4 @@
-//! Who votes changes, one controller at a time, once the active one has it committed (KIP-853).
+//! Adds and removes voters (KIP-853). Each change must be committed before the next one starts.
 
 use crate::discovery::settings;
 use crate::fetches::check_cluster;
@@ -50,7 +50,7 @@ async fn change(
         Some(true) => {}
         Some(false) => return Err(not_leader()),
         None => {
-            let why = "another change of the controllers is not committed yet";
+            let why = "another voter change is not committed yet";
             return Err((ErrorCode::RequestTimedOut, why.to_owned()));
         }
     }
@@ -60,10 +60,10 @@ async fn change(
         unchanged => return confirmed(node, unchanged.map(drop)).await,
     };
     if new.is_empty() {
-        return Err((ErrorCode::InvalidRequest, "the last controller keeps its vote".to_owned()));
+        return Err((ErrorCode::InvalidRequest, "the last voter cannot be removed".to_owned()));
     }
     let ids: Vec<i32> = new.iter().map(|voter| voter.id).collect();
-    node.info(&format!("the controllers that vote are {ids:?} from now on"));
+    node.info(&format!("The voter set changed. voters=\"{ids:?}\""));
     match node.say_voters(&new) {
         Ok(Some(end)) if node.until_committed(end).await => Ok(()),
         Ok(_) => Err(not_leader()),
@@ -90,7 +90,7 @@ fn voter_at(
 ) -> Result<VoterAt, Refusal> {
     let own = listeners.iter().find(|one| one.name == node.settings.listener);
     let Some(at) = own.or(listeners.first()) else {
-        let why = format!("controller {id} names no listener");
+        let why = format!("controller {id} advertises no listener");
         return Err((ErrorCode::InvalidRequest, why));
     };
     Ok(VoterAt { id, directory_id, host: at.host.clone(), port: at.port })
@@ -102,7 +102,7 @@ pub(crate) async fn add(node: &Node, asked: &AddRaftVoterRequest) -> AddRaftVote
         check_cluster(node, asked.cluster_id.as_ref()).map_err(|error| (error, String::new()))?;
         let new = voter_at(node, asked.voter_id, asked.voter_directory_id, &asked.listeners)?;
         if new.directory_id == TopicId::ZERO {
-            let why = format!("of controller {} the id of its disk is needed", new.id);
+            let why = format!("the directory id of controller {} is required", new.id);
             return Err((ErrorCode::InvalidRequest, why));
         }
         add_voter(node, new, asked.timeout_ms).await
@@ -120,7 +120,8 @@ fn without_former(
     if let Some(place) = voters.iter().position(|voter| voter.id == new.id) {
         let votes = voters.remove(place).key().is(&new.key());
         if votes || node.hears(new.id) {
-            let what = if votes { "has a vote" } else { "lives, with another disk" };
+            let what =
+                if votes { "is already a voter" } else { "is running with another directory id" };
             return Err((ErrorCode::DuplicateVoter, format!("controller {} {what}", new.id)));
         }
     }
@@ -140,7 +141,7 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
     // Others are to reach it, or it could never lead, and its vote would count for nothing.
     let reached = within(ANSWERS_WITHIN, Connection::open(&new.address(), &settings(node))).await;
     if reached.is_none_or(|reached| reached.is_err()) {
-        let why = format!("controller {} is not reached at {}", new.id, new.address());
+        let why = format!("controller {} is unreachable at {}", new.id, new.address());
         return Err((ErrorCode::RequestTimedOut, why));
     }
     // With a vote of one who has nothing yet, or is gone, a majority may be nobody. Only who fetches now has a new record.
@@ -154,7 +155,10 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
         seen.is_some_and(|seen| seen.end >= end).then_some(Ok(()))
     };
     timer::before(Some(until), node.changed.until(has_all)).await.unwrap_or_else(|| {
-        let why = format!("controller {} has not copied the log within {patience:?}", new.id);
+        let why = format!(
+            "controller {} did not catch up with the metadata log within {patience:?}",
+            new.id
+        );
         Err((ErrorCode::RequestTimedOut, why))
     })?;
     if node.voters().1.iter().any(|voter| voter.id == new.id) {
@@ -163,7 +167,10 @@ async fn add_voter(node: &Node, new: VoterAt, timeout_ms: i32) -> Result<(), Ref
     }
     let add = |mut voters: Vec<VoterAt>| {
         if voters.iter().any(|voter| voter.id == new.id) {
-            return Err((ErrorCode::DuplicateVoter, format!("controller {} has a vote", new.id)));
+            return Err((
+                ErrorCode::DuplicateVoter,
+                format!("controller {} is already a voter", new.id),
+            ));
         }
         voters.push(new.clone());
         voters.sort();
@@ -182,11 +189,12 @@ pub(crate) async fn remove(node: &Node, asked: &RemoveRaftVoterRequest) -> Remov
     let remove = |mut voters: Vec<VoterAt>| {
         let place = voters.iter().position(|voter| voter.key().is(&gone));
         let Some(place) = place else {
-            let why = format!("controller {} with this disk has no vote", asked.voter_id);
+            let why =
+                format!("controller {} with this directory id is not a voter", asked.voter_id);
             return Err((ErrorCode::VoterNotFound, why));
         };
         if voters.len() == 1 {
-            let why = format!("controller {} is the only one", asked.voter_id);
+            let why = format!("controller {} is the only voter", asked.voter_id);
             return Err((ErrorCode::InvalidRequest, why));
         }
         voters.remove(place);
@@ -195,7 +203,8 @@ pub(crate) async fn remove(node: &Node, asked: &RemoveRaftVoterRequest) -> Remov
             voters.iter().filter(|one| !node.is_there(one)).map(|one| one.id).collect();
         if 2 * away.len() >= voters.len() {
             let why = format!(
-                "without controller {} no majority would be there, for {away:?} do not answer: start them, or remove them first",
+                "removing controller {} would leave no majority, because {away:?} do not respond; \
+                 start or remove them first",
                 asked.voter_id
             );
             return Err((ErrorCode::InvalidRequest, why));
@@ -215,7 +224,7 @@ pub(crate) async fn move_to(node: &Node, new: VoterAt) -> Result<(), Refusal> {
     let update = |mut voters: Vec<VoterAt>| {
         let known = voters.iter_mut().find(|voter| voter.key().is(&new.key()));
         let Some(known) = known else {
-            let why = format!("controller {} with this disk has no vote", new.id);
+            let why = format!("controller {} with this directory id is not a voter", new.id);
             return Err((ErrorCode::VoterNotFound, why));
         };
         *known = new;

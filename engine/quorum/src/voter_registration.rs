@@ -1,5 +1,5 @@
-//! A controller's own place in its cluster: it looks for who leads, says where it is, and takes its vote back if it had one
-//! and lost it with its disk.
+//! Maintains a controller's own membership: it finds the leader, advertises its address, and
+//! becomes a voter again after a disk replacement.
 
 use crate::discovery::{locate_voters, settings};
 use crate::election_state::fresh_id;
@@ -61,7 +61,8 @@ pub(crate) async fn look_for_leader(node: Rc<Node>) {
         if taken_since.is_some_and(|since| now_ms() > since + 4 * node.settings.fetch_timeout_ms) {
             taken_since = Some(now_ms() + TELL_EVERY_MS);
             node.warn(&format!(
-                "another controller has node.id={}, and leads the others: choose another id for this one",
+                "The active controller has the same id; choose another id for this \
+                 controller. node.id={}",
                 node.me().id
             ));
         }
@@ -109,7 +110,8 @@ pub(crate) async fn keep(node: Rc<Node>) {
             Some(known) if known.key().is(&me.key()) => say_where(&node, me).await,
             Some(_) => replace_former(&node, me, voters).await,
             None if !node.settings.joins && !is_owed_a_vote(&node, &me) => Err(format!(
-                "controller {} copies the log and has no vote; give it one: weir cluster add-controller {}",
+                "controller {} is an observer; to make it a voter, run \
+                 `weir cluster add-controller {}`",
                 me.id,
                 me.address()
             )),
@@ -119,7 +121,7 @@ pub(crate) async fn keep(node: Rc<Node>) {
             pause = patience;
             if now_ms() >= tell_at {
                 tell_at = now_ms() + TELL_EVERY_MS;
-                node.info(&why);
+                node.info(&format!("Voter registration is incomplete: {why}."));
             }
         }
     }
@@ -136,7 +138,7 @@ fn is_owed_a_vote(node: &Node, me: &VoterAt) -> bool {
 /// The former disk's vote is taken first, and the change may end there: then only this disk knows that the place is its own.
 async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), String> {
     remember(node, voters);
-    node.until_saved().await.map_err(|_| "this controller ends before it has a vote")?;
+    node.until_saved().await.map_err(|_| "this controller stopped before it became a voter")?;
     ask_for_place(node, me).await
 }
 
@@ -182,7 +184,7 @@ async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), String
 
 async fn connect(node: &Node) -> Result<Connection, String> {
     let (leader, _) = node.leader();
-    let peer = node.peer(leader).ok_or("no other controller leads")?;
+    let peer = node.peer(leader).ok_or("no other controller is active")?;
     let settings = client::Settings { answer_within: Some(CHANGES_WITHIN), ..settings(node) };
     Connection::open(&peer.address(), &settings).await
 }
@@ -206,7 +208,7 @@ async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), String> {
         k_raft_version_feature: KRaftLevels { max_supported_version: 1, ..Default::default() },
     };
     let told: UpdateRaftVoterResponse = connect(node).await?.ask(&request).await?;
-    refused(told.error_code, None, "the other controllers do not take over where this one is")
+    refused(told.error_code, None, "the quorum did not accept this controller's new address")
 }
 
 async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), String> {
@@ -218,7 +220,7 @@ async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), String> {
         listeners: listener(node, &me),
     };
     let told: AddRaftVoterResponse = connect(node).await?.ask(&request).await?;
-    refused(told.error_code, told.error_message, "this controller gets no vote yet")
+    refused(told.error_code, told.error_message, "this controller cannot become a voter yet")
 }
 
 fn refused(error: i16, why: Option<String>, what: &str) -> Result<(), String> {

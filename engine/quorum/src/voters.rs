@@ -1,4 +1,4 @@
-//! Who votes, and what a log says of it (KIP-853).
+//! The voter set and its control records in the metadata log (KIP-853).
 
 use model::{RecordBatch, TopicId};
 use raft::{NodeId, ReplicaKey};
@@ -7,7 +7,7 @@ use wire::control_records::{
     ControlRecord, KRaftVersion, KRaftVersions, VoterEndpoint, VoterRecord, Voters,
 };
 
-/// A voter, and where others reach it.
+/// A voter's identity and endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct VoterAt {
     /// Its `node.id`.
@@ -30,7 +30,8 @@ pub(crate) mod as_text {
 
     pub(crate) fn deserialize<'d, D: Deserializer<'d>>(from: D) -> Result<TopicId, D::Error> {
         let text = String::deserialize(from)?;
-        TopicId::parse(&text).ok_or_else(|| de::Error::custom(format!("{text:?} is no id")))
+        TopicId::parse(&text)
+            .ok_or_else(|| de::Error::custom(format!("{text:?} is not a valid id")))
     }
 }
 
@@ -90,7 +91,9 @@ pub(crate) fn said_by(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, St
     let mut said = None;
     for (key, value) in metadata::log::records(batch)? {
         let read = Voters::read_from(&key, &value);
-        let Some(read) = read.map_err(|error| format!("the record of voters: {error}"))? else {
+        let Some(read) =
+            read.map_err(|error| format!("the voters record cannot be read: {error}"))?
+        else {
             continue;
         };
         let voter = |voter: VoterRecord| {

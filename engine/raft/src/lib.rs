@@ -1,7 +1,8 @@
-//! Which node of a quorum leads, and what of its log is committed for good (KIP-595, KIP-996).
+//! Raft leader election and commitment, in Kafka's pull-based variant with pre-vote (KIP-595,
+//! KIP-996).
 //!
-//! In: votes, fetches, ends of the own log, time. Out: what to ask of whom, answers, what to keep before any of them
-//! leaves. Never: disk, sockets, clock, what the log says.
+//! In: votes, fetches, the local log end, time. Out: requests, responses, and the state to persist
+//! before sending them. Never: disk, sockets, clock, the content of the log.
 
 mod role;
 mod types;

@@ -1,9 +1,9 @@
-//! What a voter is at the moment.
+//! The Raft roles and the state that belongs to each.
 
 use crate::types::{NodeId, ReplicaKey};
 use std::collections::BTreeMap;
 
-/// See the file's first line. Times are in milliseconds.
+/// A node's current Raft role. Times are in milliseconds.
 #[derive(Clone, Debug)]
 pub(crate) enum Role {
     /// It knows of no leader; then it wants to be one.
@@ -16,7 +16,7 @@ pub(crate) enum Role {
     Leader(LeaderState),
 }
 
-/// What a leader knows.
+/// The state that a leader keeps for the duration of its epoch.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderState {
     /// Where its log ended when it was elected: nothing is committed before something behind that is.
@@ -25,7 +25,7 @@ pub(crate) struct LeaderState {
     pub(crate) followers: BTreeMap<NodeId, Follower>,
 }
 
-/// Another voter, as its leader knows it.
+/// The leader's record of another voter's progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) key: ReplicaKey,

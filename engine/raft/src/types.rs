@@ -1,6 +1,6 @@
-//! What voters ask of each other, what they keep, and how they are set.
+//! Raft's messages, persistent state and settings.
 
-/// A node, by its `node.id`.
+/// The `node.id` of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub i32);
 
@@ -10,8 +10,8 @@ impl std::fmt::Display for NodeId {
     }
 }
 
-/// Who has a copy of the log: a node, and the disk that its promises are on. With another disk it is somebody else
-/// (KIP-853).
+/// A replica's node id and directory id. A node with a new disk is a different replica, because it
+/// has lost the record of its votes (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     /// The node.
@@ -29,7 +29,8 @@ impl ReplicaKey {
     }
 }
 
-/// Where a log ends. Of two logs the larger one has all that may be committed.
+/// The last epoch and end offset of a log. The greater of two values belongs to the more up-to-date
+/// log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogEnd {
     /// In which the last record was written.
@@ -38,7 +39,8 @@ pub struct LogEnd {
     pub offset: i64,
 }
 
-/// What a voter must never forget: it is on the disk before anybody is told what follows from it.
+/// A voter's persistent Raft state. It must be durable before any message that depends on it is
+/// sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElectionState {
     /// The latest epoch that it has heard of.
@@ -47,7 +49,7 @@ pub struct ElectionState {
     pub voted_for: Option<ReplicaKey>,
 }
 
-/// Who somebody is, and for how long silence is borne.
+/// A node's identity and Raft timeouts.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// This node.
@@ -58,7 +60,7 @@ pub struct Settings {
     pub fetch_timeout_ms: u64,
 }
 
-/// A candidate asks for a vote.
+/// A candidate's request for a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteRequest {
     /// Who wants to lead.
@@ -71,7 +73,7 @@ pub struct VoteRequest {
     pub is_pre_vote: bool,
 }
 
-/// What comes back.
+/// A voter's response to a `VoteRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoteResult {
     /// The candidate has the vote.
@@ -82,7 +84,7 @@ pub struct VoteResult {
     pub leader: Option<NodeId>,
 }
 
-/// What a voter is to be asked or told now, again and again until it answers.
+/// A request that is due to another voter. The caller repeats it until that voter responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// For its vote.

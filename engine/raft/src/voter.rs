@@ -1,8 +1,8 @@
-//! One voter, as a state machine; or somebody who only has the log, and may vote one day.
+//! The Raft state machine of a voter or observer.
 //!
-//! Leaders are elected by a majority of those whose logs end no later than the candidate's. Followers fetch, and the offset
-//! from which they do is what they have for good. So a leader knows what a majority has; that is committed once it
-//! holds something of the leader's own epoch.
+//! A candidate needs the votes of a majority whose logs are no more up to date than its own. A
+//! follower's fetch offset reports what it has fsynced. The leader commits the offset that a
+//! majority has reached, once that includes a record of its own epoch.
 
 use crate::role::{Follower, LeaderState, Role};
 use crate::types::{
@@ -13,7 +13,8 @@ use crate::types::{
 /// behind the last one that there is.
 const EPOCHS_AHEAD_MAX: i32 = 1 << 16;
 
-/// See the file's first line.
+/// One node's Raft state machine. It votes at most once per epoch, provided that the caller
+/// persists its `ElectionState` before sending messages.
 #[derive(Clone, Debug)]
 pub struct Voter {
     settings: Settings,

@@ -54,8 +54,9 @@ impl File {
                 descriptor: None,
             });
         }
-        let name = CString::new(path.as_os_str().as_bytes())
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "path holds a zero byte"))?;
+        let name = CString::new(path.as_os_str().as_bytes()).map_err(|_| {
+            io::Error::new(io::ErrorKind::InvalidInput, "the path contains a NUL byte")
+        })?;
         let mut flags = libc::O_CLOEXEC;
         flags |= if options.write { libc::O_RDWR } else { libc::O_RDONLY };
         flags |= if options.create { libc::O_CREAT } else { 0 };

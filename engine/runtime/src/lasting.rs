@@ -303,7 +303,7 @@ fn make_file(dir: &Path, bytes: usize) -> io::Result<File> {
         return Err(io::Error::last_os_error());
     }
     if stat.f_type != libc::TMPFS_MAGIC {
-        return Err(io::Error::other("it is on no file system of memory (tmpfs)"));
+        return Err(io::Error::other("the directory is not on a memory file system (tmpfs)"));
     }
     let len = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
     // Taken now: a page that is missing later would end the process.
@@ -435,7 +435,7 @@ pub(crate) fn open_own(path: &Path) -> io::Result<File> {
     // SAFETY: it only returns a number.
     let user = unsafe { libc::geteuid() };
     let is_own = file.metadata().is_ok_and(|file| file.is_file() && file.uid() == user);
-    if is_own { Ok(file) } else { Err(io::Error::other("it is another user's")) }
+    if is_own { Ok(file) } else { Err(io::Error::other("the path belongs to another user")) }
 }
 
 /// Has nothing of this unit's chunk count any more.

@@ -144,7 +144,8 @@ impl LeftMemory {
     }
 
     fn read(path: PathBuf, file: File) -> io::Result<Self> {
-        let unknown = || io::Error::other("not memory of this boot and version, or damaged");
+        let unknown =
+            || io::Error::other("the tail cache file is corrupt, or from another boot or version");
         let Head { units, owner } = Head::read(&file)?.ok_or_else(unknown)?;
         Ok(Self { path, owner, source: LeftSource::File { file, units } })
     }

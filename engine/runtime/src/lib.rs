@@ -1,9 +1,10 @@
-//! One event loop per thread, on io_uring or epoll: tasks, timers, buffers, files, sockets, mailboxes; and a simulated twin.
+//! One event loop per thread, on io_uring, epoll or a simulated back end: tasks, timers, buffers,
+//! files, sockets and mailboxes.
 //!
-//! In: submissions. Out: completions, wake-ups, time, random numbers. Never: anything of Kafka.
+//! In: submissions. Out: completions, wake-ups, time, random numbers. Never: Kafka concepts.
 //!
-//! Everything here belongs to the thread that runs it: a future, a file or a socket never leaves
-//! its thread. What crosses threads is `buffer::SharedBytes` (immutable) and `mailbox` messages.
+//! A future, file or socket never leaves its thread. Only the immutable `buffer::SharedBytes` and
+//! `mailbox` messages cross threads.
 
 pub mod allocations;
 pub mod answers;

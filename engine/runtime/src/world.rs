@@ -48,7 +48,8 @@ struct Thread {
     due_at: Option<Nanos>,
 }
 
-/// See the file's first lines.
+/// Several simulated machines and their network. One real thread runs them all, so a seed
+/// determines the run.
 pub struct World {
     shared: Rc<Shared>,
     random: Random,

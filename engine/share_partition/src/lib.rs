@@ -1,7 +1,7 @@
-//! What a share group has done with the records of one partition (KIP-932): a queue on a log.
+//! The delivery state of one partition's records for one share group (KIP-932).
 //!
-//! In: records that were found, acknowledgements, the time. Out: who may work on what, and the state to keep. Never:
-//! disk, sockets, clock, requests.
+//! In: fetched records, acknowledgements, time. Out: acquired records, and the state to persist.
+//! Never: disk, sockets, clock, requests.
 #![forbid(unsafe_code)]
 
 mod acknowledgement;

@@ -1,4 +1,4 @@
-//! The engine's rooms in one process, driven by a seed, on a disk that fails as the seed decides.
+//! Deterministic simulations of the engine's components, with seeded disk faults.
 //!
 //! In: a seed. Out: what was checked, or a panic that names the seed. Never: real files or time.
 #![forbid(unsafe_code)]

@@ -32,7 +32,7 @@ const IN_SYNC_MIN: &str = "min.insync.replicas";
 /// Which partition: its topic's id, and its index.
 type Key = (TopicId, i32);
 
-/// See the file's first line.
+/// A model of Apache Kafka's controller: broker liveness, leader election and ISR changes.
 #[derive(Default)]
 pub(crate) struct Controller {
     /// The log: where each batch ends, and its bytes.

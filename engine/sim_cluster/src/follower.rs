@@ -20,7 +20,7 @@ use std::time::Duration;
 const LOOSE: &str = "loose";
 const SHADOW: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 
-/// See the file's first line.
+/// A shadow broker that replicates the simulated broker while both suffer faults.
 pub(crate) struct Follower {
     machine: MachineNumber,
     random: Random,

@@ -1,11 +1,12 @@
-//! Whole brokers in a simulated world: the real server with its shards and handlers, under real client bytes, while
-//! processes are killed, machines lose power, networks fail and brokers stop and start with another number of shards.
+//! Deterministic simulations of whole brokers. The real server handles real requests during process
+//! kills, power failures, network faults and restarts with another shard count.
 //!
-//! Nothing of the broker is written here once more. What clients saw goes to `history`, which must find nothing; what
-//! was committed in a group never goes back; topics that were made are there, deleted ones never come back; and once
-//! nothing goes wrong any more, everybody comes to an end.
+//! `history` checks what the clients observed. In addition, committed offsets never decrease,
+//! created topics exist, deleted topics never return, and every client finishes once the faults
+//! stop.
 //!
-//! In: a seed. Out: what was checked, or a panic that names the seed. Never: real files, sockets or time.
+//! In: a seed. Out: what was checked, or a panic that names the seed. Never: real files, sockets or
+//! time.
 #![forbid(unsafe_code)]
 
 mod administrator;

@@ -36,7 +36,8 @@ impl Call {
     }
 }
 
-/// See the file's first line. At first there is no such topic.
+/// Whether the calls on one topic have a sequential order that respects their results and timing.
+/// The topic does not exist initially.
 pub(crate) fn is_linearizable(calls: &[Call]) -> bool {
     assert!(calls.len() < 64, "a bit for each");
     let (mut tried, mut open) = (BTreeSet::new(), vec![(0u64, false)]);

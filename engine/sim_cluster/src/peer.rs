@@ -30,7 +30,7 @@ struct Open {
     pool: ReceivePool,
 }
 
-/// See the file's first line.
+/// A client connection over a simulated socket, which reconnects after each failure.
 pub(crate) struct Peer {
     shared: Rc<Shared>,
     address: SocketAddr,

@@ -32,7 +32,7 @@ enum Ends {
 
 type Goes<T> = Result<T, Ends>;
 
-/// See the file's first lines.
+/// The state of one simulated producer.
 pub(crate) struct Client {
     shared: Rc<Shared>,
     peer: Peer,

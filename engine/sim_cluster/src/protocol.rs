@@ -1,6 +1,6 @@
 //! How a producer asks for its transactions.
 
-/// See the file's first line.
+/// The variant of the transaction protocol that a simulated producer uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     /// Each partition is announced.

@@ -21,7 +21,7 @@ pub(crate) enum Kind {
     Trimmed,
 }
 
-/// See the file's first lines.
+/// The workload parameters of a replicated run, such as client speed and record and segment sizes.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
     /// Clients rest so many times as long between records.

@@ -126,7 +126,7 @@ pub(crate) enum Phase {
     Reading,
 }
 
-/// See the file's first line.
+/// The state that the clients of a run share: randomness, observations and progress.
 pub(crate) struct Shared {
     pub(crate) shape: Shape,
     pub(crate) random: RefCell<Random>,

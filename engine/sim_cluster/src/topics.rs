@@ -62,7 +62,8 @@ async fn is_there(peer: &mut Peer, topic: &str) -> Option<bool> {
     }
 }
 
-/// See the file's first line.
+/// Creates and deletes topics, and checks that created topics keep their records and deleted ones
+/// never return.
 pub(crate) async fn change(shared: Rc<Shared>, process: u64) {
     let mut peer = Peer::new(&shared);
     let mut topics: BTreeMap<String, Fate> = BTreeMap::new();

@@ -135,7 +135,7 @@ impl fmt::Display for StorageError {
             }
             Self::Offline => write!(f, "the log is offline after an earlier disk error"),
             Self::Corrupt { path, position, what } => {
-                write!(f, "{}: damaged at byte {position}: {what}", path.display())
+                write!(f, "{}: corrupt at byte {position}: {what}", path.display())
             }
             Self::Unusable(why) => f.write_str(why),
         }

@@ -399,7 +399,7 @@ fn a_file_shorter_than_what_was_synced_is_refused_and_left_as_it_is() {
             let notes = found.partitions.get(&partition(0)).cloned().unwrap_or_default();
             let refused = Log::open(&home, partition(0), SETTINGS, &notes).await.err();
             let refused = refused.expect("refused").to_string();
-            assert!(refused.contains("shorter than what was synced"), "{refused}");
+            assert!(refused.contains("shorter than its fsynced length"), "{refused}");
             let journal = home.journal().unwrap();
             journal.carry(partition(0), notes.carried(partition(0)));
             journal.begin().await.unwrap();
@@ -568,7 +568,7 @@ fn rot_is_refused_and_a_torn_end_is_cut() {
         on_twin(&disk, async {
             let (home, found) = start(&TailCache::new(0)).await;
             let error = reopened(&home, &found).await.err().expect("refused");
-            assert!(error.to_string().contains("/d/journal/0.1: damaged at byte"), "{error}");
+            assert!(error.to_string().contains("/d/journal/0.1: corrupt at byte"), "{error}");
         });
         disk.kill();
     }

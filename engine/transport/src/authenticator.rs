@@ -1,4 +1,4 @@
-//! A connection until its client has said who it is (KIP-43, KIP-152), and again when its login ends (KIP-368).
+//! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
 use auth::Identity;
 use auth::sasl_server::{Mechanism, Mechanisms, SaslServer, Step};
@@ -50,7 +50,8 @@ impl LoginLimits {
     }
 }
 
-/// See the file's first line.
+/// The authentication state of one connection. It admits ordinary requests only during a valid
+/// session.
 pub struct Login {
     /// `None`: nobody has to log in here.
     sasl: Option<Arc<Mechanisms>>,
@@ -73,7 +74,7 @@ enum State {
     },
 }
 
-/// What becomes of a frame.
+/// The authenticator's decision about one request frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Turn {
     /// It is a request as any other.
@@ -214,9 +215,9 @@ impl Login {
         let ends_at = self.known.map(|(_, ends_at)| ends_at);
         match ends_at {
             _ if key == Some(ApiKey::ApiVersions) => Ok(()),
-            None => Err("it asks for something before it has logged in".to_owned()),
+            None => Err("the client sent a request before it authenticated".to_owned()),
             Some(Some(at)) if clock::now() >= at => {
-                Err("its login has ended, and it has not logged in again".to_owned())
+                Err("the SASL session expired, and the client did not re-authenticate".to_owned())
             }
             Some(_) => Ok(()),
         }
@@ -250,18 +251,24 @@ impl Login {
         let Some(wanted) = wanted else {
             return (
                 ErrorCode::UnsupportedSaslMechanism,
-                Some(format!("it wants to log in by {:?}", format!("{name:.40}"))),
+                Some(format!(
+                    "the client requested the SASL mechanism {:?}, which is not enabled",
+                    format!("{name:.40}")
+                )),
             );
         };
         match self.known {
             None if matches!(self.state, State::Proving { .. }) => {
-                let why = "it names a mechanism twice, and does not log in".to_owned();
+                let why = "the client repeated SaslHandshake before it authenticated".to_owned();
                 return (ErrorCode::IllegalSaslState, Some(why));
             }
             // Nobody has to log in again here.
             Some((_, None)) => return (ErrorCode::IllegalSaslState, None),
             Some((before, _)) if before != wanted => {
-                let why = format!("it logged in by {} before, and now wants {name}", before.name());
+                let why = format!(
+                    "the client authenticated with {} and cannot re-authenticate with {name}",
+                    before.name()
+                );
                 return (ErrorCode::IllegalSaslState, Some(why));
             }
             _ => {}
@@ -277,7 +284,7 @@ impl Login {
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
     ) -> Result<Vec<u8>, (ErrorCode, String)> {
         let State::Proving { proof, .. } = &mut self.state else {
-            let why = "a SaslHandshake that names a mechanism comes first";
+            let why = "the client must send SaslHandshake before SaslAuthenticate";
             return Err((ErrorCode::IllegalSaslState, why.to_owned()));
         };
         let failed = |why| (ErrorCode::SaslAuthenticationFailed, why);
@@ -287,8 +294,11 @@ impl Login {
             Step::Proved(answer, user) => {
                 let principal = format!("User:{user}");
                 if self.known.is_some() && self.who.principal != principal {
-                    let why =
-                        format!("it was {} before, and is {principal} now", self.who.principal);
+                    let why = format!(
+                        "the principal changed from {} to {principal} during \
+                             re-authentication",
+                        self.who.principal
+                    );
                     return Err(failed(why));
                 }
                 let session = self.limits.session(proof.mechanism());

@@ -1,6 +1,7 @@
-//! The bytes of a connection, plain or within TLS, and who is at its other end.
+//! Plaintext and TLS connections, and the authentication of their peers.
 //!
-//! In: sockets, Kafka's `ssl.*` and `sasl.*` properties. Out: streams, and who has come. Never: what a request of somebody who has come means.
+//! In: sockets, Kafka's `ssl.*` and `sasl.*` properties. Out: streams and principals. Never: the
+//! meaning of requests after authentication.
 #![forbid(unsafe_code)]
 
 pub mod authenticator;

@@ -1,4 +1,4 @@
-//! How a listener lets clients in: its protocol, its certificate, and how they say who they are.
+//! Builds a listener's security from its settings, and applies it to new connections.
 
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
@@ -21,7 +21,7 @@ use std::time::Duration;
 /// Who has not shaken hands by then goes.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 
-/// See the file's first line.
+/// The security protocol, TLS configuration and SASL mechanisms of one listener.
 #[derive(Clone)]
 pub struct ListenerSecurity {
     /// What it speaks.
@@ -87,11 +87,12 @@ impl ListenerSecurity {
                 let shaking = Stream::within_tls(socket, session.into(), Rc::clone(pool));
                 let shaken = timer::before(Some(clock::now() + HANDSHAKE_WITHIN), shaking).await;
                 let seconds = HANDSHAKE_WITHIN.as_secs();
-                let shaken =
-                    shaken.ok_or_else(|| format!("no TLS handshake within {seconds} s"))?;
+                let shaken = shaken
+                    .ok_or_else(|| format!("the TLS handshake timed out after {seconds} s"))?;
                 shaken.map_err(|error| {
                     let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
-                    (!closed.contains(&error.kind())).then(|| format!("no TLS handshake: {error}"))
+                    (!closed.contains(&error.kind()))
+                        .then(|| format!("the TLS handshake failed: {error}"))
                 })?
             }
         };
@@ -114,9 +115,11 @@ fn mechanisms(properties: &BTreeMap<String, String>) -> Result<Mechanisms, Strin
     let mut found = Mechanisms::default();
     for one in enabled.split(',').map(str::trim).filter(|one| !one.is_empty()) {
         let mechanism = Mechanism::named(one);
-        found.served.push(
-            mechanism.ok_or_else(|| format!("{name}: {one} is not served, but {}", known()))?,
-        );
+        found
+            .served
+            .push(mechanism.ok_or_else(|| {
+                format!("{name}: {one} is not supported; use one of {}", known())
+            })?);
     }
     if found.served.is_empty() {
         return Err(format!("a listener with SASL needs {name}: one or more of {}", known()));

@@ -27,7 +27,7 @@ const NAMED: [(&str, &str); 9] = [
 /// It cannot be read.
 pub fn owner_of(certificate: &CertificateDer<'_>) -> Result<String, String> {
     let read = Certificate::from_der(certificate);
-    let read = read.map_err(|error| format!("its certificate cannot be read: {error}"))?;
+    let read = read.map_err(|error| format!("the peer's certificate cannot be read: {error}"))?;
     let mut parts = Vec::new();
     for together in read.tbs_certificate().subject().iter_rdn() {
         let each: Vec<String> = together.iter().map(attribute).collect();

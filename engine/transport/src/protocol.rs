@@ -1,6 +1,6 @@
 //! What a listener is for: Kafka's four security protocols.
 
-/// See the file's first line.
+/// The security protocol of a listener: PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Protocol {

@@ -1,4 +1,5 @@
-//! What was made of files, and is made anew when they change: certificates end while a program runs.
+//! Reloads TLS configuration when its files change, so that certificates can be renewed without a
+//! restart.
 
 use crate::ssl_settings::LOCATIONS;
 use runtime::clock::{self, Nanos};
@@ -11,19 +12,20 @@ use std::time::{Duration, SystemTime};
 /// The files are looked at so often, when somebody needs what was made of them.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
-/// Makes it.
+/// Builds the reloadable value from the settings.
 type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
-/// When files were changed last, and how long they are.
+/// The modification time and length of each watched file.
 type Stamp = Vec<Option<(SystemTime, u64)>>;
 
-/// See the file's first line.
+/// A value that is built from files and rebuilt when they change.
 pub struct Reloadable<T> {
     properties: BTreeMap<String, String>,
     make: Make<T>,
     first: Version<T>,
 }
 
-/// One after the other, never taken back: threads share them without a lock. There are few, for a certificate lasts for weeks.
+/// An entry in the append-only list of loaded values, which threads read without a lock. The list
+/// stays short, because a certificate lasts for weeks.
 struct Version<T> {
     value: Arc<T>,
     stamp: Stamp,

@@ -88,7 +88,8 @@ impl Stream {
                 continue;
             }
             if received? == 0 {
-                let why = "the other end hung up during the handshake; does this port speak TLS? (security.protocol)";
+                let why = "the peer closed the connection during the handshake; check that the port \
+                     uses TLS (security.protocol)";
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, why));
             }
             if let Err(error) = tls.decrypt() {

@@ -10,10 +10,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use storage::tools::repair::GivenUp;
 
-fn command() -> Command {
-    let completion = Command::new("completion")
-        .about("Print a script that completes weir's commands in a shell")
-        .arg(Arg::new("shell").required(true).value_parser(clap::value_parser!(Shell)));
+/// The definition of all commands and flags, which is also the source of the CLI reference.
+#[must_use]
+pub fn command() -> Command {
+    let completion = Command::new("completion").about("Print a shell completion script").arg(
+        Arg::new("shell")
+            .help("Shell to generate the script for")
+            .required(true)
+            .value_parser(clap::value_parser!(Shell)),
+    );
     let command = Command::new("weir")
         .version(crate::VERSION)
         .about("A Kafka-compatible broker: one thread per core, on io_uring or epoll")
@@ -29,12 +34,12 @@ fn command() -> Command {
 
 fn inspect_command() -> Command {
     Command::new("inspect")
-        .about("Print files of a data directory in words, and find damage in them")
+        .about("Decode files of a log directory and check them for corruption")
         .arg(
             Arg::new("details")
                 .long("details")
                 .action(ArgAction::SetTrue)
-                .help("Every batch, frame and entry"),
+                .help("Print every batch, journal frame and index entry"),
         )
         .arg(
             Arg::new("files")
@@ -42,47 +47,64 @@ fn inspect_command() -> Command {
                 .required(true)
                 .num_args(1..)
                 .value_parser(clap::value_parser!(PathBuf))
-                .help("Segments (.log), indexes (.idx), journals, superblocks, catalogs, epochs"),
+                .help(
+                    "Segment (.log), index (.idx), journal, superblock, catalog or leader epoch \
+                     files",
+                ),
         )
 }
 
 fn repair_command() -> Command {
     Command::new("repair")
-                .about("Look for damage in data directories; cut off what is lost, if told to")
-                .long_about(
-                    "Reads every batch and every journal of stopped brokers' data directories and tells what is \
-                     damaged: which file, where, and what a cut would keep. Also tells which whole batches hold \
-                     records that no reader gets past. Changes nothing unless --cut or --empty-unreadable \
-                     is given. What goes is copied to DIR/quarantine first. Exit code 3: damage is left.",
-                )
-                .arg(
-                    Arg::new("partition")
-                        .long("partition")
-                        .value_name("TOPIC-N")
-                        .action(ArgAction::Append)
-                        .help("Only these partitions; all damaged ones otherwise"),
-                )
-                .arg(
-                    Arg::new("cut")
-                        .long("cut")
-                        .action(ArgAction::SetTrue)
-                        .help("Cut each damaged partition in front of its damage: later records are lost"),
-                )
-                .arg(
-                    Arg::new("empty-unreadable")
-                        .long("empty-unreadable")
-                        .action(ArgAction::SetTrue)
-                        .conflicts_with("cut")
-                        .help("Take the records out of batches that cannot be read; offsets stay as they are"),
-                )
-                .arg(
-                    Arg::new("dirs")
-                        .value_name("DIR")
-                        .required(true)
-                        .num_args(1..)
-                        .value_parser(clap::value_parser!(PathBuf))
-                        .help("Data directories (log.dirs)"),
-                )
+        .about(
+            "Check the log directories of a stopped broker for corruption, and optionally \
+                     truncate it",
+        )
+        .long_about(
+            "Reads every batch and journal in the log directories of a stopped broker. \
+                     Reports the file and position of any corruption, the offsets that truncation \
+                     would keep, and intact batches whose records consumers cannot parse. Changes \
+                     nothing without --truncate or --empty-unreadable. Removed data is first \
+                     copied to DIR/quarantine. Exits with code 3 if corruption remains.",
+        )
+        .arg(
+            Arg::new("partition")
+                .long("partition")
+                .value_name("TOPIC-N")
+                .action(ArgAction::Append)
+                .help(
+                    "Repair only this partition; may be repeated (default: all corrupt \
+                             partitions)",
+                ),
+        )
+        .arg(
+            Arg::new("truncate")
+                .long("truncate")
+                .visible_alias("cut")
+                .action(ArgAction::SetTrue)
+                .help(
+                    "Truncate each corrupt partition before its first corrupt batch; \
+                             later records are lost",
+                ),
+        )
+        .arg(
+            Arg::new("empty-unreadable")
+                .long("empty-unreadable")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("truncate")
+                .help(
+                    "Remove the records from batches that cannot be parsed; offsets do \
+                             not change",
+                ),
+        )
+        .arg(
+            Arg::new("dirs")
+                .value_name("DIR")
+                .required(true)
+                .num_args(1..)
+                .value_parser(clap::value_parser!(PathBuf))
+                .help("The broker's log directories (log.dirs)"),
+        )
 }
 
 /// Runs the program with these arguments. Exit codes: 0 done or stopped as asked, 1 could not start
@@ -113,14 +135,14 @@ fn run(args: Vec<OsString>) -> ExitCode {
             let dirs: Vec<PathBuf> = args.get_many("dirs").into_iter().flatten().cloned().collect();
             let only: Vec<String> =
                 args.get_many("partition").into_iter().flatten().cloned().collect();
-            let give_up = if args.get_flag("cut") {
+            let give_up = if args.get_flag("truncate") {
                 Some(GivenUp::FromDamage)
             } else {
                 args.get_flag("empty-unreadable").then_some(GivenUp::Unreadable)
             };
             tools::repair(&dirs, &only, give_up)
         }
-        (name @ ("decide-alone" | "rejoin" | "promote"), args) => recovery::run(name, args),
+        (name @ ("recover-quorum" | "rejoin" | "promote"), args) => recovery::run(name, args),
         ("completion", args) => {
             let shell: Shell = *args.get_one("shell").expect("clap requires it");
             let mut script = Vec::new();
@@ -141,5 +163,31 @@ fn hide_stray_value(error: &mut clap::Error) {
         let advice = "[hidden]: quote values that contain spaces, and name a file with --config";
         error.insert(ContextKind::InvalidArg, ContextValue::String(advice.to_owned()));
         error.remove(ContextKind::Suggested);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> clap::ArgMatches {
+        command().try_get_matches_from(line.split(' ')).unwrap()
+    }
+
+    #[test]
+    fn old_names_are_aliases_of_the_standard_names() {
+        for name in ["recover-quorum", "decide-alone"] {
+            let matches = parse(&format!("weir {name} dir"));
+            assert_eq!(matches.subcommand_name(), Some("recover-quorum"));
+        }
+        for flag in ["--truncate", "--cut"] {
+            let matches = parse(&format!("weir repair {flag} dir"));
+            assert!(matches.subcommand_matches("repair").unwrap().get_flag("truncate"));
+        }
+        for name in ["delete-records", "trim"] {
+            let matches = parse(&format!("weir topic {name} orders --partition 0 --offset 1"));
+            let topic = matches.subcommand_matches("topic").unwrap();
+            assert_eq!(topic.subcommand_name(), Some("delete-records"));
+        }
     }
 }

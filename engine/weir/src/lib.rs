@@ -1,6 +1,6 @@
-//! The program `weir`: its command line, the administration of a cluster, and the tools for stopped brokers' files.
+//! The `weir` program: its command line, the admin commands and the offline tools.
 //!
-//! In: arguments. Out: text and an exit code. Never: what a broker does (it starts one).
+//! In: arguments. Out: text and an exit code. Never: broker logic.
 #![forbid(unsafe_code)]
 
 mod admin;

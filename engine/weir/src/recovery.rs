@@ -1,4 +1,4 @@
-//! `weir decide-alone`, `weir rejoin` and `weir promote`: recovery steps on the directories of a stopped node.
+//! `weir recover-quorum`, `weir rejoin` and `weir promote`: recovery steps on the directories of a stopped node.
 //!
 //! Each command explains what it would do, and changes nothing without `--execute`.
 
@@ -26,8 +26,10 @@ pub(crate) fn commands() -> [Command; 3] {
         .value_name("DIR")
         .required(true)
         .value_parser(clap::value_parser!(PathBuf));
-    let decide_alone = Command::new("decide-alone")
-        .about("Make one controller the only voter after the majority is lost for good")
+    let decide_alone = Command::new("recover-quorum")
+        .visible_alias("decide-alone")
+        .about("Recover from permanent loss of the controller quorum by making one controller the \
+             only voter")
         .long_about(
             "Reads the metadata log of a stopped controller, and reports the other voters and what may be lost. With \
              --execute, the controller becomes the only voter and skips all leader epochs and producer ids that the lost \
@@ -36,7 +38,8 @@ pub(crate) fn commands() -> [Command; 3] {
         .arg(execute.clone())
         .arg(dirs.clone().help("The directory that holds the controller's __cluster_metadata-0"));
     let rejoin = Command::new("rejoin")
-        .about("Prepare a stopped node to return after decide-alone, or after a restore from a snapshot")
+        .about("Prepare a stopped node to return after recover-quorum, or after a restore from a \
+             snapshot")
         .long_about(
             "Prepares a node whose metadata is ahead of its cluster's. The node then accepts the controllers' metadata, \
              truncates the records that its leaders do not have, and deletes the topics that the controllers do not know.",
@@ -86,17 +89,19 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         say!("{why}; the controller can only continue from the intact part");
     } else if others.is_empty() {
         say!(
-            "it is the only one that votes: start it, unless its log was restored from an older copy"
+            "this controller is the only voter; start it, unless its log was restored from an \
+             older backup"
         );
     }
     for (id, address) in &others {
         // Any listener counts, including one that requires TLS.
         if within(CONNECT_TIMEOUT, listens(address)).await == Some(true) {
             return Err(format!(
-                "controller {id} votes, too, and answers at {address}: it is not gone; to give it up, stop it first"
+                "controller {id} is also a voter and still responds at {address}; stop it before \
+                 you recover the quorum without it"
             ));
         }
-        say!("controller {id} votes, too, and does not answer at {address}");
+        say!("controller {id} is also a voter and does not respond at {address}");
     }
     say!("");
     say!(
@@ -108,7 +113,7 @@ async fn decide_alone(dir: &Path, execute: bool) -> Result<(), String> {
         return Ok(());
     }
     survivor.decide_alone().await?;
-    say!("Controller {node_id} decides alone from now on. Next:");
+    say!("Controller {node_id} is now the only voter. Next:");
     say!("  1. Start it, and restart the other brokers that remain.");
     say!(
         "  2. Run `weir cluster elect-leaders --unclean --all-topics` to give every offline partition a leader."

@@ -44,8 +44,8 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
         for file in files {
             if file.is_dir() {
                 complain(format!(
-                    "{0}: is a directory; name files in it, as {0}/superblock.0 or {0}/partitions/*/*.log are; \
-                     `weir repair` looks at whole directories",
+                    "{0}: the path is a directory; specify files such as {0}/superblock.0 or \
+                     {0}/partitions/*/*.log, or check the whole directory with `weir repair`",
                     file.display()
                 ));
                 worst = worst.max(1);
@@ -59,7 +59,7 @@ pub(crate) fn inspect(files: &[PathBuf], details: bool) -> ExitCode {
                         say!("{line}");
                     }
                     for damage in &inspected.damage {
-                        say!("  DAMAGED: {damage}");
+                        say!("  CORRUPT: {damage}");
                         worst = worst.max(DAMAGED);
                     }
                 }
@@ -85,7 +85,7 @@ pub(crate) fn repair(dirs: &[PathBuf], only: &[String], give_up: Option<GivenUp>
             left |= repair_dir(dir, &names, only, give_up, &mut seen).await?;
         }
         if let Some(unknown) = only.iter().find(|name| !seen.contains(*name)) {
-            say!("{unknown}: no damage found");
+            say!("{unknown}: no corruption found");
         }
         Ok::<_, StorageError>(left)
     });
@@ -127,7 +127,7 @@ async fn repair_dir(
         let name = name_of(finding.partition);
         say!("{name}: {}", finding.what);
         say!(
-            "  whole below offset {}; acknowledged as durable below {}",
+            "  intact below offset {}; acknowledged as durable below {}",
             finding.keeps_below,
             finding.known_below
         );
@@ -143,19 +143,23 @@ async fn repair_dir(
     for found in &examined.unreadable {
         let name = name_of(found.partition);
         say!(
-            "{name}: no damage, but {} batches hold records that cannot be read, as their clients sent them; the first \
-             is at offset {}. Move groups behind them with `weir group reset-offsets`, or let --empty-unreadable take \
-             their records out",
+            "{name}: no corruption, but {} batches hold records that cannot be read because their \
+             producers sent them malformed; the first is at offset {}. Skip them with `weir group \
+             reset-offsets`, or remove their records with --empty-unreadable",
             found.batches,
             found.first
         );
         if give_up == Some(GivenUp::Unreadable) && is_chosen(&name) {
             if damaged(found.partition) {
-                say!("  it is damaged as well: nothing was taken out; cut it first");
+                say!(
+                    "  the partition is also corrupt, so nothing was removed; run --truncate \
+                     first"
+                );
             } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
                 // They would not follow on a segment that has become shorter.
                 say!(
-                    "  records of it may be in memory: nothing was taken out; start and stop the broker first, and repair as its user"
+                    "  the tail cache may hold records of the partition, so nothing was removed; \
+                     start and stop the broker, then repair as the broker's user"
                 );
                 left = true;
             } else {
@@ -166,11 +170,14 @@ async fn repair_dir(
     }
     if !chosen.is_empty() {
         for kept in mend(dir, &chosen, &found).await? {
-            say!("  what was there is in {}", kept.display());
+            say!("  the original data is in {}", kept.display());
         }
         tell_changed(&examined, &chosen, name_of);
     } else if left && give_up.is_none() {
-        say!("nothing was changed; restore the files from a backup, or cut with --cut");
+        say!(
+            "nothing was changed; restore the files from a backup, or discard the corrupt data \
+             and all later records with --truncate"
+        );
     }
     Ok(left)
 }
@@ -191,16 +198,18 @@ async fn left_in_memory(dir: &Path, id: TopicId) -> LeftTails {
     let left = LeftTails::find(&[(dir.to_owned(), id)], None).await;
     if left.bytes() > 0 {
         say!(
-            "  {} bytes are in memory that outlives the broker: its next start takes over what follows on a partition's end",
+            "  {} bytes are in the shared-memory tail cache; the next startup recovers the \
+             records that continue a partition's log",
             left.bytes()
         );
     }
     if left.damaged > 0 {
-        say!("  {} slabs of that memory are damaged: what they held is lost", left.damaged);
+        say!("  {} slabs of the tail cache are corrupt, and their records are lost", left.damaged);
     }
     if is_hidden(dir, &left) {
         say!(
-            "  the broker's user has memory that is not looked at: repair as that user to see what it holds"
+            "  the tail cache belongs to the broker's user and was not checked; repair as that \
+             user to include it"
         );
     }
     left
@@ -221,8 +230,9 @@ async fn save_memory(dir: &Path, left: &LeftTails, id: TopicPartition) -> Result
     if !slabs.is_empty() {
         let to = quarantine_kept(dir, id, &slabs).await?;
         say!(
-            "  its newest records are in memory: the next start puts them back if memory has all from the cut on, and drops \
-             them otherwise; a copy is in {}",
+            "  the newest records are in the tail cache; the next startup restores them if the \
+             cache has every record after the truncation point, and discards them otherwise; a \
+             copy is in {}",
             to.display()
         );
     }
@@ -237,7 +247,7 @@ fn tell_changed(
 ) {
     for finding in &examined.findings {
         if chosen.contains_key(&finding.partition) {
-            say!("{}: cut at offset {}", name_of(finding.partition), finding.keeps_below);
+            say!("{}: truncated at offset {}", name_of(finding.partition), finding.keeps_below);
         }
     }
     for found in &examined.unreadable {

@@ -46,34 +46,40 @@ impl fmt::Display for WireError {
                 write!(f, "frame length {length} is out of range")?;
                 match &length.to_be_bytes() {
                     [0x16, 3, ..] => {
-                        write!(f, ": it is a TLS client, and this listener has no TLS")
+                        write!(f, ": the peer is a TLS client, and this listener has no TLS")
                     }
-                    b"GET " | b"POST" | b"HEAD" | b"PUT " => write!(f, ": it is an HTTP client"),
+                    b"GET " | b"POST" | b"HEAD" | b"PUT " => {
+                        write!(f, ": the peer is an HTTP client")
+                    }
                     _ => Ok(()),
                 }
             }
-            Self::Memory => write!(f, "it would take more than four times its bytes in memory"),
+            Self::Memory => {
+                write!(f, "the decoded message would need more than four times its size in memory")
+            }
             Self::ControlFrameLength(key, length) => write!(
                 f,
-                "a request of API key {key} with {length} bytes; {CONTROL_FRAME_BYTES_MAX} at most are taken"
+                "a request with API key {key} has {length} bytes; the limit is \
+                 {CONTROL_FRAME_BYTES_MAX}"
             ),
             Self::AnswerTooLarge => {
                 write!(
                     f,
-                    "its answer would be larger than {ANSWER_BYTES_MAX} bytes; ask for less at a time"
+                    "the response would be larger than {ANSWER_BYTES_MAX} bytes; request less at \
+                     a time"
                 )
             }
             Self::NoMemory => write!(
                 f,
-                "there is no memory for its answer: other clients do not read theirs, and hold all of \
+                "no memory is left for the response: unread responses of other clients fill \
                  weir.queued.max.answer.bytes"
             ),
-            Self::UnknownApi(key) => write!(f, "API key {key} is not served"),
+            Self::UnknownApi(key) => write!(f, "API key {key} is not supported"),
             Self::UnsupportedVersion(key, version) => {
-                write!(f, "version {version} of API key {key} is not served")
+                write!(f, "version {version} of API key {key} is not supported")
             }
             Self::UnknownRecord(key, version) => {
-                write!(f, "metadata record of type {key}, version {version} is not known here")
+                write!(f, "metadata record type {key}, version {version} is not supported")
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Bytes to requests and responses of the Kafka protocol, and back.
+//! Encodes and decodes the requests and responses of the Kafka protocol.
 //!
-//! In: byte slices. Out: frames, requests, bytes of responses. Never: sockets, state.
+//! In: byte slices. Out: frames, requests, encoded responses. Never: sockets, state.
 #![forbid(unsafe_code)]
 
 pub mod api_key;

@@ -1,7 +1,7 @@
-//! Groups of the classic protocol: their members choose a leader, and it assigns.
+//! Groups of the classic protocol, in which one member, the group leader, computes the assignment.
 //!
-//! In: joins, syncs, heartbeats, leaves, the time. Out: answers, some of them late; the group's record. Never: what
-//! members tell each other, but for the topics of ordinary consumers.
+//! In: JoinGroup, SyncGroup, Heartbeat, LeaveGroup, time. Out: immediate or delayed responses, and
+//! the group's record. Never: the content of member metadata, except for consumer subscriptions.
 
 pub(crate) mod group;
 pub(crate) mod membership;

@@ -52,7 +52,7 @@ pub(crate) fn admit(
         let current = known(holder).expect("who holds an instance id is a member");
         let instance = instance_id.expect("it has a holder");
         if !joins {
-            let why = format!("instance {instance} is member {holder} now");
+            let why = format!("instance {instance} now belongs to member {holder}");
             return refuse(ErrorCode::FencedInstanceId, why);
         }
         if !current.is_classic && current.epoch != LEAVES_FOR_NOW {
@@ -64,11 +64,11 @@ pub(crate) fn admit(
     let known = known(&member_id).filter(|_| instance_id.is_none() || holder.is_some());
     let Some(known) = known else {
         if !joins {
-            let why = format!("{member_id} is no member of group {group_id}: join again");
+            let why = format!("{member_id} is not a member of group {group_id}; rejoin the group");
             return refuse(ErrorCode::UnknownMemberId, why);
         }
         if size >= size_max {
-            let why = format!("the group has {size_max} members, as many as it may");
+            let why = format!("the group has reached its limit of {size_max} members");
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         return Ok(Who::New(member_id));
@@ -79,7 +79,8 @@ pub(crate) fn admit(
     // Who joins again has given up all it had, as it is told to when it is fenced, and keeps its id.
     if !known.is_accepted && !joins {
         let why = format!(
-            "the member is in epoch {}, not {epoch}: it gives up what it has and joins again",
+            "the member epoch is {}, not {epoch}; the member must release its assignment and \
+             rejoin",
             known.epoch
         );
         return refuse(ErrorCode::FencedMemberEpoch, why);
@@ -113,13 +114,13 @@ pub(crate) fn check_leaving(
 ) -> Result<(), Refused> {
     match holder {
         Some(Some(holder)) if holder != member_id => {
-            let why = format!("the instance is member {holder} now");
+            let why = format!("the instance id now belongs to member {holder}");
             refuse(ErrorCode::FencedInstanceId, why)
         }
         Some(Some(_)) => Ok(()),
         None if is_member => Ok(()),
         _ => {
-            let why = format!("{member_id} is no member of group {group_id}");
+            let why = format!("{member_id} is not a member of group {group_id}");
             refuse(ErrorCode::UnknownMemberId, why)
         }
     }

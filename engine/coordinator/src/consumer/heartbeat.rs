@@ -32,44 +32,42 @@ fn check(
     let invalid = |why: &str| refuse(ErrorCode::InvalidRequest, why);
     let joins = asked.member_epoch == JOINS;
     if asked.member_id.trim().is_empty() && (!joins || version >= OWN_MEMBER_ID_SINCE) {
-        return invalid("the member id is empty: a member chooses one when it starts");
+        return invalid("the member id is empty; the client must generate one at startup");
     }
     if asked.group_id.trim().is_empty() {
         return invalid("the group id is empty");
     }
     let is_blank = |text: &Option<String>| text.as_ref().is_some_and(|text| text.trim().is_empty());
     if is_blank(&asked.instance_id) || is_blank(&asked.rack_id) {
-        return invalid("the instance id or the rack id is empty: leave it out");
+        return invalid("the instance id or the rack id is empty; omit it or set a value");
     }
     if asked.member_epoch < LEAVES_FOR_NOW {
         return invalid("the member epoch is below -2");
     }
     if asked.member_epoch == LEAVES_FOR_NOW && asked.instance_id.is_none() {
-        return invalid(
-            "only a static member leaves for now (epoch -2), and it names its instance id",
-        );
+        return invalid("a temporary leave (epoch -2) requires the instance id of a static member");
     }
     if joins {
         if asked.rebalance_timeout_ms.is_none() {
-            return invalid("who joins states its rebalance timeout");
+            return invalid("a joining member must set its rebalance timeout");
         }
         if asked.topic_partitions.as_ref().is_some_and(|owned| !owned.is_empty()) {
-            return invalid("who joins has no partitions: it gives up what it had first");
+            return invalid("a joining member must not own partitions");
         }
         if asked.subscribed_topic_names.is_none() && asked.subscribed_topic_regex.is_none() {
-            return invalid("who joins names topics or a regular expression");
+            return invalid("a joining member must subscribe to topics or a regular expression");
         }
     }
     if let Some(name) = &asked.server_assignor
         && !Assignor::named(name).is_some_and(|assignor| assignors.contains(&assignor))
     {
         let known: Vec<_> = assignors.iter().map(|assignor| assignor.name()).collect();
-        let why = format!("there is no assignor {name}, but: {}", known.join(", "));
+        let why = format!("assignor {name} is not supported; use one of: {}", known.join(", "));
         return refuse(ErrorCode::UnsupportedAssignor, why);
     }
     let names = asked.subscribed_topic_names.iter().flatten().map(|name| name.len() + 2);
     if names.sum::<usize>() > METADATA_BYTES_MAX {
-        return invalid("the topics named take more than 1 MiB");
+        return invalid("the subscribed topic names exceed 1 MiB");
     }
     Ok(())
 }
@@ -205,7 +203,7 @@ impl ConsumerGroup {
             let wants_other =
                 metadata.topics != before.topics || metadata.pattern != before.pattern;
             if !self.has_place_for(member_id, &metadata) {
-                let why = "its members say more of themselves than a group may hold";
+                let why = "the metadata of the members exceeds the size limit of a group";
                 return refuse(ErrorCode::GroupMaxSizeReached, why);
             }
             effects.records.push(records::member(id, member_id, &metadata));
@@ -324,7 +322,7 @@ impl GroupCoordinator {
             return Ok(());
         }
         if let Err(error) = compile(pattern) {
-            let why = format!("{pattern} is no regular expression that can be used: {error}");
+            let why = format!("{pattern} is not a supported regular expression: {error}");
             return refuse(ErrorCode::InvalidRegularExpression, why);
         }
         if self.patterns.is_full() {
@@ -332,7 +330,7 @@ impl GroupCoordinator {
             self.patterns.keep(&in_use);
         }
         if self.patterns.is_full() {
-            let why = "groups here use as many different regular expressions as they may";
+            let why = "the coordinator has reached its limit of distinct regular expressions";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         Ok(())
@@ -366,7 +364,7 @@ impl GroupCoordinator {
         let config = &self.config.consumer;
         let group = self.groups.get_mut(id).and_then(|group| group.consumer_mut());
         let Some(group) = group else {
-            let why = format!("there is no consumer group {id}");
+            let why = format!("consumer group {id} does not exist");
             return refuse(ErrorCode::GroupIdNotFound, why);
         };
         let (effects, patterns) = (&mut self.effects, &mut self.patterns);
@@ -407,7 +405,10 @@ impl GroupCoordinator {
         let (id, member_id) = (asked.group_id.as_str(), asked.member_id.as_str());
         let group = self.groups.get_mut(id).and_then(|group| group.consumer_mut());
         let Some(group) = group else {
-            return refuse(ErrorCode::GroupIdNotFound, format!("there is no consumer group {id}"));
+            return refuse(
+                ErrorCode::GroupIdNotFound,
+                format!("consumer group {id} does not exist"),
+            );
         };
         let holder = asked.instance_id.as_ref().map(|instance| group.static_members.get(instance));
         check_leaving(id, member_id, holder, group.members.contains_key(member_id))?;

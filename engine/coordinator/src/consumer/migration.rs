@@ -21,7 +21,7 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> Result<(), Refused> {
         if !self.has_place_for(id) {
-            let why = "this partition of __consumer_offsets has as many groups as it may";
+            let why = "this partition of __consumer_offsets has reached its limit of groups";
             return Err(Refused(ErrorCode::GroupMaxSizeReached, why.to_owned()));
         }
         self.close_streams_group(now, id);
@@ -30,7 +30,7 @@ impl GroupCoordinator {
             Kind::Classic(classic) => classic,
             Kind::Consumer(_) => return Ok(()),
             Kind::Share(_) | Kind::Streams(_) => {
-                let why = format!("group {id} is no consumer group");
+                let why = format!("group {id} is not a consumer group");
                 return Err(Refused(ErrorCode::GroupIdNotFound, why));
             }
         };
@@ -38,18 +38,23 @@ impl GroupCoordinator {
             ConsumerGroup::new(classic.generation.max(0), now.unix_ms)
         } else {
             let refused = |why: &str| {
-                let why = format!("group {id} is of the classic protocol and cannot change: {why}");
+                let why =
+                    format!("group {id} uses the classic protocol and cannot be migrated: {why}");
                 Err(Refused(ErrorCode::GroupIdNotFound, why))
             };
             if !self.config.consumer.migration.upgrade {
                 return refused("group.consumer.migration.policy does not allow it");
             }
             if classic.members.len() >= self.config.consumer.size_max {
-                return refused("it has too many members");
+                return refused("the group has too many members");
             }
             match upgraded(now, classic, topics) {
                 Some(opened) => opened,
-                None => return refused("its members are no ordinary consumers"),
+                None => {
+                    return refused(
+                        "its members do not use the standard consumer subscription format",
+                    );
+                }
             }
         };
         let ends = group.tombstones(id);

@@ -1,11 +1,12 @@
-//! Groups of the consumer protocol (KIP-848): the coordinator assigns, and each member comes to its assignment by itself.
+//! Groups of the consumer protocol (KIP-848), in which the coordinator computes the assignment.
 //!
-//! In: heartbeats, the time, which topics there are. Out: answers, and the group's records, in Kafka's format. Never: a
-//! partition to a member while another may still use it.
+//! In: heartbeats, time, topic metadata. Out: responses, and the group's records in Kafka's format.
+//! Never: a partition assigned to one member while another may still own it.
 //!
-//! A change of members or topics raises the group's *epoch*; the next heartbeat makes a *target assignment* for it; every
-//! member is led there from heartbeat to heartbeat: it gives up what is not in its target, then gets what others have
-//! given up. Members of the classic protocol may be among them, and the group may come from that protocol and go back.
+//! A change of members or topics raises the *group epoch*, and the next heartbeat computes a
+//! *target assignment*. Each member reconciles independently: it revokes the partitions outside its
+//! target, then receives those that others have revoked. A group may include classic members, and
+//! may migrate from and to the classic protocol.
 
 pub(crate) mod admission;
 pub(crate) mod assignors;

@@ -28,24 +28,24 @@ const TOPICS_BYTES_MAX: usize = 1024 * 1024;
 fn check(asked: &ShareGroupHeartbeatRequest) -> Result<(), Refused> {
     let invalid = |why: &str| refuse(ErrorCode::InvalidRequest, why);
     if asked.member_id.trim().is_empty() {
-        return invalid("the member id is empty: a member chooses one when it starts");
+        return invalid("the member id is empty; the client must generate one at startup");
     }
     if asked.group_id.trim().is_empty() {
         return invalid("the group id is empty");
     }
     if asked.rack_id.as_ref().is_some_and(|rack| rack.trim().is_empty()) {
-        return invalid("the rack id is empty: leave it out");
+        return invalid("the rack id is empty; omit it or set a value");
     }
     if asked.member_epoch < LEAVES {
         return invalid("the member epoch is below -1");
     }
     let topics = asked.subscribed_topic_names.as_deref();
     if asked.member_epoch == JOINS && topics.is_none_or(<[String]>::is_empty) {
-        return invalid("who joins names topics");
+        return invalid("a joining member must subscribe to topics");
     }
     let bytes: usize = topics.into_iter().flatten().map(|name| name.len() + 2).sum();
     if bytes > TOPICS_BYTES_MAX {
-        return invalid("the topics named take more than 1 MiB");
+        return invalid("the subscribed topic names exceed 1 MiB");
     }
     Ok(())
 }
@@ -69,13 +69,14 @@ impl ShareGroup {
     /// 0 to begin anew.
     fn check_epoch(&self, member_id: &str, epoch: i32) -> Result<(), Refused> {
         let Some(member) = self.members.get(member_id) else {
-            let why = format!("{member_id} is no member: it is to join again");
+            let why = format!("{member_id} is not a member; rejoin the group");
             return refuse(ErrorCode::UnknownMemberId, why);
         };
         if epoch == JOINS || epoch == member.epoch || epoch == member.previous_epoch {
             return Ok(());
         }
-        let why = format!("the member is in epoch {}, not {epoch}: it joins again", member.epoch);
+        let why =
+            format!("the member epoch is {}, not {epoch}; the member must rejoin", member.epoch);
         refuse(ErrorCode::FencedMemberEpoch, why)
     }
 
@@ -84,7 +85,7 @@ impl ShareGroup {
         let member_id = &asked.member_id;
         let is_new = asked.member_epoch == JOINS && !self.members.contains_key(member_id);
         if is_new && self.members.len() >= size_max {
-            let why = format!("the group has {size_max} members, as many as it may");
+            let why = format!("the group has reached its limit of {size_max} members");
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         if !is_new {
@@ -94,7 +95,7 @@ impl ShareGroup {
             let others = self.members.iter().filter(|(id, _)| *id != member_id);
             let wanted = others.flat_map(|(_, member)| &member.metadata.topics).chain(topics);
             if wanted.map(|topic| 40 + topic.len()).sum::<usize>() > GROUP_BYTES_MAX {
-                let why = "its members say more of themselves than a group may hold";
+                let why = "the metadata of the members exceeds the size limit of a group";
                 return refuse(ErrorCode::GroupMaxSizeReached, why);
             }
         }
@@ -242,7 +243,7 @@ impl GroupCoordinator {
     ) -> Result<&mut ShareGroup, Refused> {
         if joins {
             if !self.has_place_for(id) {
-                let why = "this partition of __consumer_offsets has as many groups as it may";
+                let why = "this partition of __consumer_offsets has reached its limit of groups";
                 return refuse(ErrorCode::GroupMaxSizeReached, why);
             }
             let place = self.groups.entry(GroupId::new(id));
@@ -253,8 +254,10 @@ impl GroupCoordinator {
         }
         match self.groups.get_mut(id).map(|group| &mut group.kind) {
             Some(Kind::Share(group)) => Ok(group),
-            Some(_) => refuse(ErrorCode::GroupIdNotFound, format!("group {id} is no share group")),
-            None => refuse(ErrorCode::GroupIdNotFound, format!("there is no share group {id}")),
+            Some(_) => {
+                refuse(ErrorCode::GroupIdNotFound, format!("group {id} is not a share group"))
+            }
+            None => refuse(ErrorCode::GroupIdNotFound, format!("share group {id} does not exist")),
         }
     }
 

@@ -1,10 +1,10 @@
-//! Share groups (KIP-932): members that work on the same partitions, as on a queue.
+//! Share groups (KIP-932), whose members consume the same partitions as a queue.
 //!
-//! In: heartbeats, the time, which topics there are. Out: answers, and the group's records, in Kafka's format. Never: who
-//! works on which record (the leader of a partition knows).
+//! In: heartbeats, time, topic metadata. Out: responses, and the group's records in Kafka's format.
+//! Never: record locks, which the partition leader tracks.
 //!
-//! An assignment says where a member is to look for work. Nobody has to give anything up for it, so a member has its new
-//! one with its next heartbeat.
+//! Assignments are not exclusive and need no revocation, so a member receives its new assignment
+//! with its next heartbeat.
 
 mod assignor;
 pub(crate) mod config;

@@ -279,13 +279,15 @@ impl StreamsGroup {
             told.push(Status::StaleTopology.told(why));
         }
         if is_waiting {
-            told.push(Status::AssignmentDelayed.told("More members are waited for."));
+            told.push(
+                Status::AssignmentDelayed.told("The coordinator is waiting for more members."),
+            );
         }
         if let Some((status_code, why)) = self.plan.as_ref().and_then(|plan| plan.problem.clone()) {
             told.push(StreamsGroupStatus { status_code, status_detail: why });
         }
         if let Some(by) = &self.stopped_by {
-            let why = format!("Member {by} asked that all of the application stops.");
+            let why = format!("Member {by} requested a shutdown of the application.");
             told.push(Status::ShutdownApplication.told(why));
         }
         told

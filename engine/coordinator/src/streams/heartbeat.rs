@@ -29,42 +29,40 @@ fn check(asked: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
     let invalid = |why: &str| refuse(ErrorCode::InvalidRequest, why);
     let is_blank = |text: &Option<String>| text.as_ref().is_some_and(|text| text.trim().is_empty());
     if asked.member_id.trim().is_empty() {
-        return invalid("the member id is empty: a member chooses one when it starts");
+        return invalid("the member id is empty; the client must generate one at startup");
     }
     if asked.group_id.trim().is_empty() {
         return invalid("the group id is empty");
     }
     if is_blank(&asked.instance_id) || is_blank(&asked.rack_id) {
-        return invalid("the instance id or the rack id is empty: leave it out");
+        return invalid("the instance id or the rack id is empty; omit it or set a value");
     }
     if asked.member_epoch < LEAVES_FOR_NOW {
         return invalid("the member epoch is below -2");
     }
     if asked.member_epoch == LEAVES_FOR_NOW && asked.instance_id.is_none() {
-        return invalid(
-            "only a static member leaves for now (epoch -2), and it names its instance id",
-        );
+        return invalid("a temporary leave (epoch -2) requires the instance id of a static member");
     }
     let by_role = [&asked.active_tasks, &asked.standby_tasks, &asked.warmup_tasks];
     let named = by_role.iter().filter(|tasks| tasks.is_some()).count();
     if named % by_role.len() != 0 {
-        return invalid("who names tasks of one role names those of all");
+        return invalid("active, standby and warm-up tasks must be sent together");
     }
     if asked.member_epoch != JOINS {
         return match asked.topology {
-            Some(_) => invalid("only who joins brings the topology"),
+            Some(_) => invalid("only a joining member may send the topology"),
             None => Ok(()),
         };
     }
     if asked.rebalance_timeout_ms.is_none() {
-        return invalid("who joins states its rebalance timeout");
+        return invalid("a joining member must set its rebalance timeout");
     }
     if by_role.into_iter().flatten().any(|tasks| !tasks.is_empty()) {
-        return invalid("who joins has no tasks");
+        return invalid("a joining member must not own tasks");
     }
     match &asked.topology {
         Some(topology) => topology::check(topology),
-        None => invalid("who joins brings the topology"),
+        None => invalid("a joining member must send the topology"),
     }
 }
 
@@ -136,8 +134,8 @@ impl StreamsGroup {
             if brought.epoch < known.epoch {
                 return Ok(false);
             }
-            let why =
-                "the group works on another topology: stop its members, then start the new one";
+            let why = "the group uses another topology; stop all members before you start the new \
+                 topology";
             return refuse(ErrorCode::InvalidRequest, why);
         }
         self.set_topology(Some(brought.clone()));
@@ -159,7 +157,7 @@ impl StreamsGroup {
         let before = self.members.get(known).map(|m| m.metadata.clone()).unwrap_or_default();
         let metadata = before.updated(asked, client);
         if metadata != before && !self.has_place_for(known, &metadata) {
-            let why = "its members say more of themselves than a group may hold";
+            let why = "the metadata of the members exceeds the size limit of a group";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         let changes_topology = match &asked.topology {
@@ -313,7 +311,7 @@ impl GroupCoordinator {
     /// Makes sure that this is a streams group: a new one, or one of another protocol that nobody is in. Its offsets stay.
     fn open_streams_group(&mut self, now: Now, id: &str) -> Result<(), Refused> {
         if !self.has_place_for(id) {
-            let why = "this partition of __consumer_offsets has as many groups as it may";
+            let why = "this partition of __consumer_offsets has reached its limit of groups";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         let group = self.groups.entry(GroupId::new(id)).or_insert_with(|| Group::new(now.unix_ms));
@@ -321,7 +319,7 @@ impl GroupCoordinator {
             Kind::Streams(_) => return Ok(()),
             Kind::Classic(classic) if group.is_empty() => classic.generation,
             _ => {
-                let why = format!("group {id} is no streams group");
+                let why = format!("group {id} is not a streams group");
                 return refuse(ErrorCode::GroupIdNotFound, why);
             }
         };
@@ -333,7 +331,7 @@ impl GroupCoordinator {
     fn streams_group_mut(&mut self, id: &str) -> Result<&mut StreamsGroup, Refused> {
         match self.groups.get_mut(id).map(|group| &mut group.kind) {
             Some(Kind::Streams(group)) => Ok(group),
-            _ => refuse(ErrorCode::GroupIdNotFound, format!("there is no streams group {id}")),
+            _ => refuse(ErrorCode::GroupIdNotFound, format!("streams group {id} does not exist")),
         }
     }
 

@@ -1,12 +1,12 @@
-//! Streams groups (KIP-1071): the instances of an application of Kafka Streams share its tasks.
+//! Streams groups (KIP-1071), which distribute the tasks of a Kafka Streams application.
 //!
-//! In: heartbeats, the time, which topics there are. Out: answers, topics that the application lacks, and the group's
-//! records, in Kafka's format. Never: a task to two members, or to two threads of one process, whose state lies in one
-//! directory.
+//! In: heartbeats, time, topic metadata. Out: responses, missing internal topics, and the group's
+//! records in Kafka's format. Never: a task active on two members, or assigned to two threads of
+//! one process, which share a state directory.
 //!
-//! A task is a part of the application (a *subtopology*) on one partition of what it reads. One member has it *active*;
-//! others may hold copies of its state: a *standby* takes over at once, a *warm-up* becomes the active one when its state has
-//! come as far. Members come to their tasks as those of a consumer group come to their partitions.
+//! A task is one *subtopology* on one input partition. It is *active* on one member, and others may
+//! replicate its state: a *standby* can take over immediately, and a *warm-up* becomes active when
+//! it has caught up. Members reconcile as in a consumer group.
 
 mod assignor;
 pub(crate) mod config;

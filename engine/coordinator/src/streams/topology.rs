@@ -57,10 +57,12 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
     for subtopology in &topology.subtopologies {
         let id = &subtopology.subtopology_id;
         if !ids.insert(id) {
-            return invalid(format!("subtopology {id} is there twice"));
+            return invalid(format!("subtopology {id} is defined twice"));
         }
         if !subtopology.source_topic_regex.is_empty() {
-            return invalid(format!("subtopology {id} names topics by pattern: name each"));
+            return invalid(format!(
+                "subtopology {id} subscribes by pattern, which is not supported; list the topics"
+            ));
         }
         let internal = || {
             let changelogs = subtopology.state_changelog_topics.iter();
@@ -70,10 +72,10 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
         for name in names.chain(subtopology.repartition_sink_topics.iter().map(String::as_str)) {
             bytes += 8 + name.len();
             if TopicName::new(name).is_none() {
-                return invalid(format!("{name:?} is no name of a topic"));
+                return invalid(format!("{name:?} is not a valid topic name"));
             }
             if name.starts_with("__") {
-                return invalid(format!("{name} is the broker's own"));
+                return invalid(format!("{name} is an internal topic of the broker"));
             }
         }
         for topic in internal() {
@@ -82,12 +84,16 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
         }
         if let Some(topic) = subtopology.state_changelog_topics.iter().find(|t| t.partitions != 0) {
             return invalid(format!(
-                "changelog {} asks for {} partitions: it gets as many as there are tasks",
+                "changelog {} specifies {} partitions, but the number of tasks determines its \
+                 partition count",
                 topic.name, topic.partitions
             ));
         }
         if let Some(topic) = internal().find(|t| t.partitions < 0 || t.replication_factor < -1) {
-            return invalid(format!("{} asks for less than no partition or replica", topic.name));
+            return invalid(format!(
+                "{} has a negative partition count or replication factor",
+                topic.name
+            ));
         }
         let (sources, repartitioned) =
             (subtopology.source_topics.len(), subtopology.repartition_source_topics.len());
@@ -101,7 +107,8 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
         };
         if !subtopology.copartition_groups.iter().all(is_whole) {
             return invalid(format!(
-                "a copartition group of subtopology {id} names no topic of it"
+                "a copartition group of subtopology {id} refers to a topic outside the \
+                 subtopology"
             ));
         }
         let joined = subtopology.copartition_groups.iter();
@@ -109,7 +116,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
         bytes += 50 + id.len() + 8 * joined.sum::<usize>();
     }
     if bytes > TOPOLOGY_BYTES_MAX {
-        return invalid(format!("the topology takes more than {TOPOLOGY_BYTES_MAX} bytes"));
+        return invalid(format!("the topology exceeds {TOPOLOGY_BYTES_MAX} bytes"));
     }
     Ok(())
 }
@@ -211,7 +218,10 @@ impl<'a> Counting<'a> {
         match flow::count(self.topology, open, &|topic| self.count(topic)) {
             Ok(counted) => self.decided.extend(counted),
             Err(open) => {
-                let why = format!("nothing tells how many partitions {} has", open.join(", "));
+                let why = format!(
+                    "the partition count of {} cannot be derived from the topology",
+                    open.join(", ")
+                );
                 return wrong(Status::IncorrectlyPartitionedTopics, why);
             }
         }

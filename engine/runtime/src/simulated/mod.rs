@@ -1,7 +1,8 @@
-//! The twin: the same verbs on a disk in memory, with virtual time and seeded faults.
+//! The simulated runtime: the same operations on an in-memory disk, with virtual time and seeded
+//! faults.
 //!
-//! A `Simulation` is one thread of one machine, without a network: its sockets answer ENOSYS. A `World` has machines
-//! of several threads, and a network between them.
+//! A `Simulation` is one thread of one machine, and its socket calls return ENOSYS. A `World` has
+//! multi-threaded machines and a network between them.
 
 mod backend;
 mod disk;

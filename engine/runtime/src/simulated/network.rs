@@ -152,7 +152,7 @@ enum Event {
     Reset { to: Fd, from: MachineId, answers: bool },
 }
 
-/// See the file's first lines.
+/// The listeners, connections and links between the machines of a simulated world.
 pub(crate) struct Network {
     random: Random,
     now: Nanos,

@@ -22,7 +22,7 @@ pub(crate) struct Birth {
 /// Lines that are kept of what the machines say.
 const LINES_KEPT: usize = 400;
 
-/// See the file's first line.
+/// The state that all machines of a simulated world share, including the clock and the network.
 pub(crate) struct Shared {
     pub(crate) now: Rc<Cell<Nanos>>,
     pub(crate) network: RefCell<Network>,

@@ -352,7 +352,7 @@ fn a_controller_with_the_directory_of_another_cluster_says_so() {
         run.world.run_for(Duration::from_secs(15));
     }
     let why = run.members[0].ended.take().expect("it ends").unwrap_err();
-    assert!(why.contains("/metadata is of cluster"), "{why}");
+    assert!(why.contains("/metadata belongs to cluster"), "{why}");
 }
 
 #[test]

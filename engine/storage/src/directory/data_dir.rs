@@ -76,8 +76,8 @@ impl DataDir {
         for path in paths {
             if let Some(name) = Self::foreign_file(path) {
                 return Err(StorageError::Unusable(format!(
-                    "{}: is no data directory of Weir, and not empty: it holds {name:?}; choose an empty directory \
-                     for --log.dirs, or one that is not there yet",
+                    "{}: the directory is not empty and is not a Weir data directory: it contains \
+                     {name:?}; choose a new or empty directory for --log.dirs",
                     path.display()
                 )));
             }
@@ -96,7 +96,8 @@ impl DataDir {
             stored.as_ref().is_some_and(|stored| stored.cluster_id != cluster_id)
         }) {
             return Err(StorageError::Unusable(format!(
-                "{}: belongs to another cluster than the first directory; list only directories of one cluster in log.dirs",
+                "{}: the directory belongs to another cluster than the first one; list only \
+                 directories of one cluster in log.dirs",
                 path.display()
             )));
         }
@@ -136,13 +137,17 @@ impl DataDir {
     pub async fn hold(path: &Path) -> Result<(File, Superblock), StorageError> {
         let unusable = |why: String| StorageError::Unusable(format!("{}: {why}", path.display()));
         let (Some(superblock), _) = Self::read_superblock(path).await? else {
-            return Err(unusable("is no Weir data directory: it has no superblock".into()));
+            return Err(unusable(
+                "the path is not a Weir data directory: it has no superblock".into(),
+            ));
         };
         let options = OpenOptions { create: true, write: true, direct: false };
         let lock = File::open(&path.join("lock"), options);
         let lock = lock.map_err(|error| StorageError::of(path, "open", &error))?;
         if !lock.try_lock().map_err(|error| StorageError::of(path, "lock", &error))? {
-            return Err(unusable("in use by a running broker; stop it first".into()));
+            return Err(unusable(
+                "the directory is in use by a running broker; stop it first".into(),
+            ));
         }
         Ok((lock, superblock))
     }
@@ -188,26 +193,28 @@ impl DataDir {
         let unusable = |why: String| StorageError::Unusable(format!("{}: {why}", path.display()));
         let refused = |error: &io::Error, why: &str| {
             match error.raw_os_error() {
-            // EIO and a read-only file system are the disk's; the rest is the operator's.
-            Some(5 | 30) => StorageError::of(path, "open", error),
-            _ if error.kind() == io::ErrorKind::AlreadyExists => unusable(
-                "is there and is no directory (a file, or a link that leads nowhere); choose another --log.dirs or \
-                 remove it"
-                    .to_owned(),
-            ),
-            _ => unusable(format!(
-                "cannot be {why}: {error}; choose another --log.dirs or fix its owner and mode"
-            )),
-        }
+                // EIO and a read-only file system are the disk's; the rest is the operator's.
+                Some(5 | 30) => StorageError::of(path, "open", error),
+                _ if error.kind() == io::ErrorKind::AlreadyExists => unusable(
+                    "the path is a file or a dangling link, not a directory; choose another \
+                 --log.dirs or remove it"
+                        .to_owned(),
+                ),
+                _ => unusable(format!(
+                    "the directory cannot be {why}: {error}; choose another --log.dirs or fix its \
+                 owner and mode"
+                )),
+            }
         };
         let partitions = path.join("partitions");
-        fs::create_dir_all(&partitions).map_err(|error| refused(&error, "made"))?;
+        fs::create_dir_all(&partitions).map_err(|error| refused(&error, "created"))?;
         let options = OpenOptions { create: true, write: true, direct: false };
         let lock = File::open(&path.join("lock"), options);
         let lock = lock.map_err(|error| refused(&error, "written"))?;
         if !lock.try_lock().map_err(|error| StorageError::of(path, "lock", &error))? {
             return Err(unusable(
-                "in use by another running broker; stop that one, or choose another --log.dirs"
+                "the directory is in use by another running broker; stop that broker, or choose \
+                 another --log.dirs"
                     .into(),
             ));
         }
@@ -218,7 +225,8 @@ impl DataDir {
         match &stored {
             Some(stored) if stored.node_id != node_id && !Self::never_joined(path) => {
                 Err(unusable(format!(
-                    "belongs to node {}, and this is node {node_id}; start with --node.id {0} or choose another --log.dirs",
+                    "the directory belongs to node {}, and this is node {node_id}; start with \
+                     --node.id {0} or choose another --log.dirs",
                     stored.node_id
                 )))
             }
@@ -314,8 +322,8 @@ impl DataDir {
             (None, Some((path, ..))) => Err(StorageError::Corrupt {
                 path,
                 position: 0,
-                what: "the superblock is damaged and its other copy is missing or damaged too; restore one of them \
-                       from a backup",
+                what: "the superblock is corrupt and its other copy is missing or corrupt too; \
+                     restore one of them from a backup",
             }),
             (Some(mut best), damaged) if damaged.is_some() || is_missing => {
                 // The other copy may have been the newer one, of one start more. It is written next.
@@ -523,7 +531,7 @@ impl Superblock {
     /// What is wrong with them, and what to do.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         if bytes.get(..8) != Some(MAGIC) {
-            return Err("not a Weir data directory; choose another --log.dirs".into());
+            return Err("the path is not a Weir data directory; choose another --log.dirs".into());
         }
         let u32_at = |at: usize| {
             bytes.get(at..at + 4).map(|b| u32::from_be_bytes(b.try_into().expect("4 bytes")))
@@ -540,14 +548,17 @@ impl Superblock {
                 .is_some_and(|(body, crc)| u32::from_be_bytes(*crc) == crc32c::checksum(body));
         if !(FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&version) {
             return Err(format!(
-                "format version {version}, and this program reads versions {FORMAT_VERSION_MIN} to \
-                 {FORMAT_VERSION}; use the program that wrote it, or choose another --log.dirs"
+                "the directory has format version {version}, and this release reads versions \
+                 {FORMAT_VERSION_MIN} to {FORMAT_VERSION}; use the release that wrote it, or \
+                 choose another --log.dirs"
             ));
         }
         if !whole {
-            return Err("the superblock is damaged and its other copy is missing or damaged too; \
-                        restore the directory from a backup"
-                .into());
+            return Err(
+                "the superblock is corrupt and its other copy is missing or corrupt too; restore \
+                 the directory from a backup"
+                    .into(),
+            );
         }
         let (mut journals, mut at) = (Vec::new(), FIXED_BYTES + 8);
         let start = if version < 4 { 0 } else { u32_at(FIXED_BYTES + 4).expect("length checked") };
@@ -555,7 +566,7 @@ impl Superblock {
         for _ in 0..count {
             let Some(entry) = bytes[..bytes.len() - 4].get(at..at + KNOWN_JOURNAL_BYTES) else {
                 return Err(
-                    "the superblock names more journals than it holds; restore it from a backup"
+                    "the superblock's list of journals is truncated; restore it from a backup"
                         .into(),
                 );
             };

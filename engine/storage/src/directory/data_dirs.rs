@@ -143,14 +143,14 @@ pub async fn find_within(
     let mut warnings = Vec::new();
     for path in damaged {
         warnings.push(format!(
-            "{}: this copy of the catalog is damaged; another one counts",
+            "A copy of the catalog is corrupt; the broker uses another copy. path={}",
             path.display()
         ));
     }
     for (old, new) in renamed {
         warnings.push(format!(
-            "two topics are called {old}: directories that were not there at the same time each got one; the one of \
-             the older catalog is called {new} from now on"
+            "Two topics were created with one name while different log directories were offline; \
+             the topic from the older catalog was renamed. topic={old} new_name={new}"
         ));
     }
     let (none, places) = (Catalog::default(), BTreeMap::new());
@@ -160,8 +160,8 @@ pub async fn find_within(
     let missing = catalog.directories.iter().filter(|id| !ids.contains(id)).count();
     if missing > 0 {
         found.warnings.push(format!(
-            "{missing} of the directories that may hold partitions are not there; partitions that are found nowhere \
-             are refused"
+            "Log directories are missing; partitions that are in no other directory stay offline. \
+             missing={missing}"
         ));
     }
     let new: Vec<_> = ids.iter().filter(|id| !catalog.directories.contains(id)).copied().collect();
@@ -216,7 +216,7 @@ async fn load_catalog(
     let loaded = Catalog::load_all(&paths).await?;
     if loaded.catalog.generation == 0 && listed.iter().any(|partitions| !partitions.is_empty()) {
         return Err(StorageError::Unusable(format!(
-            "{}: holds partitions, but no copy of the catalog says of which topics; restore \
+            "{}: the directory holds partitions, but no copy of the catalog is readable; restore \
              catalog.0 from a backup",
             paths[0].display()
         )));
@@ -259,8 +259,13 @@ fn are_all(catalog: &Catalog, dirs: &[FoundDir]) -> bool {
 /// Removes what is left of a deleted topic's partition; says what came of it.
 async fn remove_deleted(data_dir: &Path, id: TopicPartition) -> String {
     match remove_partition(data_dir, id).await {
-        Ok(()) => format!("{}: removed {id}: its topic was deleted", data_dir.display()),
-        Err(error) => format!("{id} is not removed: {error}"),
+        Ok(()) => format!(
+            "Removed a partition of a deleted topic. dir={} partition_id={id}",
+            data_dir.display()
+        ),
+        Err(error) => {
+            format!("Could not remove a partition of a deleted topic: {error}. partition_id={id}")
+        }
     }
 }
 
@@ -339,9 +344,12 @@ impl Found {
                     topic.partitions = id.partition.0 + 1;
                     grew = true;
                     self.warnings.push(format!(
-                        "{}: holds records of partition {} of {}, which the catalog did not know; it has {} \
-                         partitions again",
-                        path.display(), id.partition, topic.name, topic.partitions
+                        "Found records of a partition that the catalog did not list, and raised \
+                         the partition count. dir={0} partition={2}-{1} partitions={3}",
+                        path.display(),
+                        id.partition,
+                        topic.name,
+                        topic.partitions
                     ));
                 }
                 let was_to_be = is_listed(&mut catalog.here, id, is_empty);
@@ -359,8 +367,9 @@ impl Found {
         }
         for ((number, topic), count) in unknown {
             self.warnings.push(format!(
-                "{}: holds {count} partitions of topic id {topic}, which no copy of the catalog knows: they are kept \
-                 and not served; restore the catalog that knows it, or remove their directories",
+                "Partitions of a topic that is not in the catalog are kept and not served; \
+                 restore the catalog that lists the topic, or remove their directories. dir={} \
+                 topic_id={topic} partitions={count}",
                 self.dirs[number].dir.path().display()
             ));
         }
@@ -424,7 +433,7 @@ impl Found {
                 }
             }
             Err(error) if error.is_passing() => {
-                self.warnings.push(format!("the catalog is not stored anew: {error}"));
+                self.warnings.push(format!("Could not rewrite the catalog: {error}."));
                 Ok(())
             }
             Err(error) => Err(error),

@@ -88,8 +88,8 @@ impl Refusal {
     }
 }
 
-const NOWHERE: &str = "no directory of log.dirs that can be read holds it; bring the missing one back, restore it from a \
-                       backup, or delete the topic";
+const NOWHERE: &str = "the partition is in no readable directory of log.dirs; mount the missing directory, restore \
+     it from a backup, or delete the topic";
 
 struct Refused {
     settings: LogSettings,
@@ -282,7 +282,7 @@ impl LogManager {
             Some(Place::InSeveral(paths)) => {
                 let paths: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
                 let error = StorageError::Unusable(format!(
-                    "it has a directory with records in each of {}; move all but one of them away",
+                    "the partition has records in each of {}; move all but one of them away",
                     paths.join(", ")
                 ));
                 self.carry_everywhere(id, found);
@@ -495,7 +495,7 @@ impl LogManager {
         let number = self.made.borrow_mut().remove(&id);
         let created = match number {
             Some(number) => Log::create(&self.homes[number], id, settings),
-            None => Err(StorageError::Unusable("its directory was not made".into())),
+            None => Err(StorageError::Unusable("the partition directory was not created".into())),
         };
         if let Err(error) = &created {
             self.refuse(id, settings, number, PartitionNotes::default(), error.clone());
@@ -561,7 +561,7 @@ impl LogManager {
             .any(|one| one.id == log.id().topic_id)
         {
             return Err(StorageError::Unusable(format!(
-                "{}: there was no space for the catalog; make some, and restart the broker",
+                "{}: there was no space for the catalog; free disk space, and restart the broker",
                 path.display()
             )));
         }

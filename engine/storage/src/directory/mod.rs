@@ -1,6 +1,6 @@
-//! Data directories: what is in them, who has it open, how topics come and go.
+//! Log directories: their contents and locks, and the creation and deletion of topics in them.
 //!
-//! In: paths, changes of topics. Out: logs, the catalogue, health. Never: records.
+//! In: paths, topic changes. Out: logs, the catalog, directory health. Never: records.
 
 pub mod catalog;
 pub mod data_dir;

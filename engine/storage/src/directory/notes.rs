@@ -35,7 +35,8 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
         let text = String::from_utf8_lossy(&bytes).trim().to_owned();
         if known.as_ref().is_some_and(|known| *known != text) {
             return Err(StorageError::Unusable(format!(
-                "{}: says something else than the directories before it; list only those of one broker in log.dirs",
+                "{}: the file conflicts with the other log directories; list only the directories \
+                 of one broker in log.dirs",
                 path.display()
             )));
         }
@@ -50,7 +51,7 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
 /// The disk's; or all directories have failed, and none is named.
 pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageError> {
     if dirs.is_empty() {
-        return Err(StorageError::Unusable("no data directory is left".to_owned()));
+        return Err(StorageError::Unusable("all log directories are offline".to_owned()));
     }
     for dir in dirs {
         let path = dir.join(note);

@@ -1,6 +1,8 @@
-//! What is durable before it is in its segment, of all logs of a shard.
+//! A shard's write-ahead journal, which makes appends to all of its logs durable before their
+//! segments are fsynced.
 //!
-//! In: bytes of logs. Out: when they are durable; at a start, what they were. Never: what the bytes mean.
+//! In: log bytes. Out: durability notifications, and the bytes to replay during recovery.
+//! Never: the meaning of the bytes.
 
 mod files;
 pub mod frame;

@@ -404,7 +404,7 @@ async fn read_files(
         let is_of = |known: &KnownJournal| known.shard as usize == shard;
         let counts = known.start == 0 || known.journals.iter().any(is_of);
         if counts && (bytes.len() as u64) < scan.file_bytes {
-            let what = "the journal file was cut short, and records that were acknowledged may have been behind";
+            let what = "the journal file is truncated, and acknowledged records may be lost";
             let (path, position) = (path.clone(), bytes.len() as u64);
             replay.lost.get_or_insert(StorageError::Corrupt { path, position, what });
         }
@@ -438,8 +438,8 @@ fn missing(path: &Path) -> StorageError {
     StorageError::Corrupt {
         path: path.to_owned(),
         position: 0,
-        what: "a journal file is missing or was replaced by an older one, and records that were acknowledged may \
-               have been in it",
+        what: "a journal file is missing or was replaced by an older one, and acknowledged records \
+             may be lost",
     }
 }
 
@@ -497,8 +497,7 @@ fn rot(path: &Path, position: usize) -> StorageError {
     StorageError::Corrupt {
         path: path.to_owned(),
         position: position as u64,
-        what: "a journal frame that was durable is unreadable, and with it records that were \
-               acknowledged may be",
+        what: "an fsynced journal frame is unreadable, and acknowledged records may be lost",
     }
 }
 

@@ -630,7 +630,7 @@ impl Log {
         StorageError::Corrupt {
             path: segment.log_path(&self.dir()),
             position: u64::from(scan.position),
-            what: "not the batch that belongs here",
+            what: "the batch is invalid or has an unexpected offset",
         }
     }
 

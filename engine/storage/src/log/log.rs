@@ -169,8 +169,8 @@ impl Log {
         let names = fs::list(&dir).map_err(|error| StorageError::of(&dir, "list", &error))?;
         if !names.is_empty() {
             return Err(StorageError::Unusable(format!(
-                "{}: holds files of a partition that was to be made; move them away, or restore the catalog that \
-                 knows it",
+                "{}: the directory of a new partition already contains files; move them away, or \
+                 restore the catalog that lists the partition",
                 dir.display()
             )));
         }

@@ -1,6 +1,6 @@
-//! One partition's log: segments, what is in memory of them, what is kept.
+//! One partition's log: its segments, tail cache, retention and compaction.
 //!
-//! In: batches. Out: offsets, bytes, what is written and durable. Never: other partitions.
+//! In: batches. Out: offsets, bytes, the written and durable positions. Never: other partitions.
 
 pub(crate) mod compact;
 pub(crate) mod flush;

@@ -310,7 +310,8 @@ impl Move {
         let _ = log.end_flush(match &result {
             Err(Stop::LogFailed(error)) => Err(error.clone()),
             Err(Stop::Failed(error)) if self.is_renamed => Err(StorageError::Unusable(format!(
-                "its move to {} failed half-way: {error}; the next start finds all of its records",
+                "the move to {} failed half-way: {error}; restart the broker to recover all \
+                 records",
                 self.to.path().display()
             ))),
             _ => Ok(()),

@@ -70,7 +70,8 @@ impl Log {
         let deleted_all = match stored_start {
             Stored::Whole(start) => deleted_all(start, &bases, notes),
             Stored::Damaged if bases.is_empty() && notes.durable() == Offset::ZERO => {
-                let what = "where the log begins is not known, and no record says it";
+                let what =
+                    "the log start offset is unknown and cannot be recovered from the records";
                 return Err(StorageError::Corrupt {
                     path: dir.join(START_FILE),
                     position: 0,
@@ -265,8 +266,8 @@ async fn finish_cut(
             && length_of(&open_file(&path, home.direct, false)?, &path)?
                 >= u64::from(place.position);
         if !is_whole {
-            let what =
-                "a segment with acknowledged records is missing, or shorter than what was synced";
+            let what = "a segment with acknowledged records is missing, or shorter than its fsynced \
+                 length";
             return Err(StorageError::Corrupt { path, position: 0, what });
         }
     }
@@ -343,7 +344,7 @@ async fn recover_active(
     };
     let length = length_of(&file, &path)?;
     if length < u64::from(from.position) {
-        let what = "the file is shorter than what was synced";
+        let what = "the file is shorter than its fsynced length";
         return Err(StorageError::Corrupt { path, position: length, what });
     }
     let mut index = SegmentIndex::new();
@@ -361,7 +362,7 @@ async fn recover_active(
     recovered.left_batches_behind = has_more;
     let Walked { end, log_end, rest_is_empty } = found;
     if log_end < notes.durable() {
-        let what = "an acknowledged batch is missing or unreadable; what follows it was kept";
+        let what = "an acknowledged batch is missing or unreadable; the data after it was kept";
         return Err(StorageError::Corrupt { path, position: u64::from(end), what });
     }
     recovered.found_bytes = u64::from(end.saturating_sub(from.position));
@@ -484,7 +485,8 @@ async fn epochs_of(
             gaps: segment.compacted.is_some(),
         };
         if base < end {
-            let what = "the segment before it goes further: files of different times lie together";
+            let what = "the previous segment overlaps this one; the files are from different points in \
+                 time";
             return Err(StorageError::Corrupt { path, position: 0, what });
         }
         end = walk_into(&path, &file, base, plan, &mut ignored, &mut epochs).await?.log_end;

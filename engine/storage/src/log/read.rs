@@ -234,7 +234,7 @@ impl Log {
         StorageError::Corrupt {
             path: self.state.borrow().segments[index].log_path(&self.dir()),
             position,
-            what: "not the batch that belongs here",
+            what: "the batch is invalid or has an unexpected offset",
         }
     }
 

@@ -1,7 +1,7 @@
-//! Deleting the oldest records: by age, by size, or because someone asked.
+//! Retention: deletes the oldest records by age, by size, or for DeleteRecords.
 //!
-//! The new start of the log is durable before any file goes, so that a start never finds less than
-//! it was told to expect, and deleted records never come back.
+//! The new log start offset is durable before any file is removed. Recovery therefore never misses
+//! a segment that it expects, and deleted records never return.
 
 use crate::StorageError;
 use crate::directory::reserve::with_reserve;
@@ -31,7 +31,8 @@ pub(crate) fn decode_start(bytes: &[u8]) -> Option<Offset> {
     (u32::from_be_bytes(*crc) == crc32c::checksum(body) && start >= 0).then_some(Offset(start))
 }
 
-/// Records are deleted from a log's start: nothing is cut from its end meanwhile, and nobody else notes a start.
+/// A guard for a deletion in progress. It excludes truncation and other changes of the log start
+/// offset.
 struct Deleting<'a>(&'a Log);
 
 impl<'a> Deleting<'a> {
@@ -139,7 +140,8 @@ impl Log {
         let _deleting = Deleting::begin(self).await;
         if start > self.flushed().written {
             return Err(StorageError::Unusable(format!(
-                "{}: only what is safe is deleted, and the log ends before {start}, or was cut meanwhile",
+                "{}: cannot delete records: the durable log ends before offset {start}, or was \
+                 truncated meanwhile",
                 self.dir().display()
             )));
         }

@@ -156,7 +156,7 @@ impl Log {
             return Ok(place);
         }
         Err(StorageError::Unusable(format!(
-            "{}: the log begins at {}, and is not cut back to {}",
+            "{}: the log starts at offset {}, so it cannot be truncated to {}",
             self.dir().display(),
             self.log_start(),
             place.offset

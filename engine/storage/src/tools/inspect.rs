@@ -65,7 +65,7 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         Some(b"WEIRCLND") => cleaned(&bytes, &mut out),
         Some(b"WEIRSTRT") => start(&bytes, &mut out),
         _ if name.ends_with(".idx") || name == "epochs" || name.starts_with("catalog") => {
-            out.damage.push("its first bytes are not those of such a file".to_owned());
+            out.damage.push("the file header is not valid for this file type".to_owned());
         }
         _ if path.parent().is_some_and(|dir| dir.ends_with("journal")) => {
             journal(&bytes, details, &mut out);
@@ -73,7 +73,8 @@ pub async fn inspect(path: &Path, details: bool) -> Result<Inspected, StorageErr
         Some(b"WEIRJRNL") => journal(&bytes, details, &mut out),
         _ => {
             return Err(StorageError::Unusable(format!(
-                "{}: not a segment, index, journal, superblock, catalog or file of epochs",
+                "{}: the file is not a segment, index, journal, superblock, catalog or leader \
+                 epoch file",
                 path.display()
             )));
         }
@@ -132,7 +133,8 @@ async fn segment(
         if details {
             let _ = writeln!(
                 lines,
-                "  at {position}: offsets {}..={}, {} records, {} bytes, {codec}, epoch {}, producer {}, until {}",
+                "  at {position}: offsets {}..={}, {} records, {} bytes, {codec}, epoch {}, \
+                 producer {}, max timestamp {}",
                 batch.base_offset(),
                 batch.last_offset(),
                 batch.record_count(),
@@ -176,10 +178,12 @@ async fn tell_rest(
         let place = format!("byte {} (offset {})", walked.end, walked.log_end);
         out.damage.push(match follows {
             Some((position, offset)) => format!(
-                "{place}: not the next batch, and a good one with offset {offset} follows at byte {position}"
+                "{place}: the batch is invalid; a valid batch with offset {offset} follows at \
+                 byte {position}"
             ),
             None => format!(
-                "{place}: {rest} bytes that are no batch: a torn write, unless the journal knows better"
+                "{place}: {rest} bytes are not a valid batch; this is a torn write, unless the \
+                 journal shows that they were acknowledged"
             ),
         });
     }
@@ -191,13 +195,17 @@ async fn tell_index(path: &Path, end: u32, rebuilt: &SegmentIndex, out: &mut Ins
     let index_path = path.with_extension("idx");
     if let Ok(bytes) = fs::read(&index_path).await {
         match SegmentIndex::decode(&bytes, u64::from(end)) {
-            Some(stored) if stored.agrees_with(rebuilt) => say!(out, "  its index agrees"),
+            Some(stored) if stored.agrees_with(rebuilt) => {
+                say!(out, "  the index matches the segment")
+            }
             Some(_) => out.damage.push(format!(
-                "its index {} does not agree with it; remove the index, it is made again",
+                "the index {} does not match the segment; remove the index, and the broker \
+                 rebuilds it",
                 index_path.display()
             )),
             None => out.damage.push(format!(
-                "its index {} is damaged or of another log; remove it, it is made again",
+                "the index {} is corrupt or belongs to another log; remove it, and the broker \
+                 rebuilds it",
                 index_path.display()
             )),
         }
@@ -241,7 +249,10 @@ fn producers(bytes: &[u8], out: &mut Inspected) {
     };
     match checked(bytes).and_then(number) {
         Some((end, known)) => say!(out, "producers known at offset {end}: {known}"),
-        None => out.damage.push("damaged; the next start reads the whole log instead".to_owned()),
+        None => out.damage.push(
+            "the producer snapshot is corrupt; the broker reads the whole log at its next startup"
+                .to_owned(),
+        ),
     }
 }
 
@@ -249,7 +260,10 @@ fn cleaned(bytes: &[u8], out: &mut Inspected) {
     let offset = |body: &[u8]| Some(i64::from_be_bytes(body.get(8..16)?.try_into().ok()?));
     match checked(bytes).and_then(offset) {
         Some(offset) => say!(out, "compacted up to offset {offset}"),
-        None => out.damage.push("damaged; all is compacted once more".to_owned()),
+        None => out.damage.push(
+            "the compaction checkpoint is corrupt; the broker compacts the whole log again"
+                .to_owned(),
+        ),
     }
 }
 
@@ -265,7 +279,11 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
             );
             say!(out, "  cluster {}, node {}", superblock.cluster_id, superblock.node_id);
             say!(out, "  directory {}", superblock.directory_id);
-            say!(out, "  started {} times; leader epoch of the last start", superblock.incarnation);
+            say!(
+                out,
+                "  started {} times (the leader epoch of the last startup)",
+                superblock.incarnation
+            );
             say!(
                 out,
                 "  {}",
@@ -273,7 +291,7 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
             );
             for journal in &superblock.journals.journals {
                 let KnownJournal { shard, id, sequence } = journal;
-                say!(out, "  journal {id:016x} of shard {shard} began file {sequence}");
+                say!(out, "  journal {id:016x} of shard {shard} started file {sequence}");
             }
         }
     }
@@ -281,7 +299,7 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
 
 fn catalog(bytes: &[u8], details: bool, out: &mut Inspected) {
     let Some(catalog) = Catalog::decode(bytes) else {
-        out.damage.push("its checksum does not match".to_owned());
+        out.damage.push("the checksum does not match".to_owned());
         return;
     };
     say!(
@@ -302,7 +320,10 @@ fn catalog(bytes: &[u8], details: bool, out: &mut Inspected) {
 
 fn index(bytes: &[u8], details: bool, out: &mut Inspected) {
     let Some(index) = SegmentIndex::decode(bytes, u64::MAX) else {
-        out.damage.push("its checksum or lengths do not match; remove it, it is made again".into());
+        out.damage.push(
+            "the checksum or lengths do not match; remove the file, and the broker rebuilds it"
+                .into(),
+        );
         return;
     };
     say!(
@@ -314,7 +335,7 @@ fn index(bytes: &[u8], details: bool, out: &mut Inspected) {
     for entry in index.entries().iter().filter(|_| details) {
         say!(
             out,
-            "  offset +{} at byte {}, before it until {}",
+            "  offset +{} at byte {}, max earlier timestamp {}",
             entry.relative_offset,
             entry.position,
             time_of(entry.max_timestamp_before)
@@ -324,14 +345,16 @@ fn index(bytes: &[u8], details: bool, out: &mut Inspected) {
 
 fn start(bytes: &[u8], out: &mut Inspected) {
     match decode_start(bytes) {
-        Some(offset) => say!(out, "the log begins at offset {offset}"),
-        None => out.damage.push("its checksum does not match".to_owned()),
+        Some(offset) => say!(out, "log start offset {offset}"),
+        None => out.damage.push("the checksum does not match".to_owned()),
     }
 }
 
 fn epochs(bytes: &[u8], out: &mut Inspected) {
     let Some(epochs) = LeaderEpochs::decode(bytes) else {
-        out.damage.push("its checksum does not match; remove it, it is made again".into());
+        out.damage.push(
+            "the checksum does not match; remove the file, and the broker rebuilds it".into(),
+        );
         return;
     };
     say!(out, "leader epochs");
@@ -351,14 +374,14 @@ fn kept(path: &Path, details: bool, out: &mut Inspected) -> Result<(), StorageEr
     let (chunks, owner) = read.map_err(|error| StorageError::of(path, "read", &error))?;
     if damaged.get() > 0 {
         out.damage.push(format!(
-            "the places of {} slabs are damaged; a start passes them over",
+            "the descriptors of {} slabs are corrupt; recovery skips these slabs",
             damaged.get()
         ));
     }
     let slabs: Vec<_> = chunks.iter().filter_map(KeptSlab::of).collect();
     let bytes: usize = slabs.iter().map(|(.., slab)| slab.bytes.len()).sum();
-    say!(out, "newest records of the broker at {}", owner.display());
-    say!(out, "  {bytes} bytes in {} slabs, which their segments may have as well", slabs.len());
+    say!(out, "shared-memory tail cache of the broker at {}", owner.display());
+    say!(out, "  {bytes} bytes in {} slabs, which may also be in their segments", slabs.len());
     for (_, partition, slab) in slabs.iter().filter(|_| details) {
         let KeptSlab { segment, position, bytes } = slab;
         say!(out, "  {partition}: {} bytes at {position} of segment {segment}", bytes.len());
@@ -389,10 +412,10 @@ fn journal(bytes: &[u8], details: bool, out: &mut Inspected) {
         count(EntryKind::Append),
         count(EntryKind::Synced),
         count(EntryKind::LogStart),
-        if count(EntryKind::PreviousDone) > 0 { "; older files are done with" } else { "" }
+        if count(EntryKind::PreviousDone) > 0 { "; older files are obsolete" } else { "" }
     );
     for at in &found.rotten {
-        out.damage.push(format!("a frame at byte {at} is unreadable, and later ones are whole"));
+        out.damage.push(format!("a frame at byte {at} is unreadable, and later frames are intact"));
     }
     let last = found.frames.len() - 1;
     for (number, (at, frame)) in found.frames.iter().enumerate() {
@@ -416,7 +439,7 @@ fn journal(bytes: &[u8], details: bool, out: &mut Inspected) {
             if !frame.is_whole(index, &bytes[*at..*at + frame.bytes]) {
                 let torn = if number == last { " (torn, if no later file follows)" } else { "" };
                 out.damage.push(format!(
-                    "bytes of {} at byte {} are bad{torn}",
+                    "the data of {} at byte {} is corrupt{torn}",
                     entry.partition,
                     at + data
                 ));

@@ -1,6 +1,6 @@
-//! What operators do with a directory that no broker has open.
+//! Offline inspection and repair of log directories.
 //!
-//! In: a path. Out: text, mended files. Never: a running broker.
+//! In: a path. Out: a report, repaired files. Never: a running broker.
 
 pub mod inspect;
 pub mod repair;

@@ -129,7 +129,11 @@ async fn examine_partition(
             }
         };
         if base != next {
-            return Ok(Some(finding(0, next, "the segment before it ends elsewhere")));
+            return Ok(Some(finding(
+                0,
+                next,
+                "the previous segment does not end at this segment's base offset",
+            )));
         }
         let gaps = segment.compacted.is_some();
         let plan = Walk { from: 0, offset: base, to: u64::MAX, check_crc: true, epoch, gaps };
@@ -149,7 +153,11 @@ async fn examine_partition(
             // Deleted, and about to be removed.
             Some(to) if to <= log_start => next = to,
             Some(to) if to != next => {
-                return Ok(Some(finding(walked.end, next, "not the batch that belongs here")));
+                return Ok(Some(finding(
+                    walked.end,
+                    next,
+                    "the batch is invalid or has an unexpected offset",
+                )));
             }
             Some(_) => {}
             None => {
@@ -181,7 +189,7 @@ fn of_all_segments(
     }
     let log_start = notes.log_start.unwrap_or_default();
     if has_none && with_journal(log_start, notes) < known_below {
-        let what = "its segments are missing";
+        let what = "the partition's segments are missing";
         let (path, position) = (dir.to_owned(), 0);
         return Some(finding(StorageError::Corrupt { path, position, what }));
     }

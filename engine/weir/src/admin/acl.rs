@@ -39,7 +39,7 @@ const OPERATIONS: [(&str, Operation); 14] = [
 fn operation(text: &str) -> Result<Operation, String> {
     let found = OPERATIONS.iter().find(|(name, _)| *name == text.to_ascii_lowercase());
     let names = || OPERATIONS.map(|(name, _)| name).join(", ");
-    found.map(|(_, operation)| *operation).ok_or_else(|| format!("it is none of {}", names()))
+    found.map(|(_, operation)| *operation).ok_or_else(|| format!("expected one of {}", names()))
 }
 
 fn name_of(number: i8) -> String {
@@ -50,19 +50,19 @@ fn name_of(number: i8) -> String {
 /// Of what rules speak.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Resources {
-    /// A topic; *: all
+    /// Topic name, or * for all topics
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// A group; *: all
+    /// Group id, or * for all groups
     #[arg(long, value_name = "ID")]
     group: Vec<String>,
-    /// A transactional id; *: all
+    /// Transactional id, or * for all transactional ids
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// The cluster itself
+    /// Select the cluster resource
     #[arg(long)]
     cluster: bool,
-    /// The names are beginnings of names
+    /// Treat the resource names as prefixes (pattern type PREFIXED)
     #[arg(long)]
     prefix: bool,
 }
@@ -87,36 +87,36 @@ impl Resources {
 /// A rule, or several that differ in what they speak of.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Rule {
-    /// User:NAME; User:*: everybody
+    /// Principal as User:NAME, or User:* for all users
     #[arg(value_name = "User:NAME")]
     principal: String,
-    /// read, write, describe, all, ...
+    /// Operations, such as read, write, describe or all
     #[arg(required = true, value_name = "OPERATION", value_parser = operation)]
     operations: Vec<Operation>,
     #[command(flatten)]
     on: Resources,
-    /// The address that it is for
+    /// Client IP address or CIDR range that the ACL applies to
     #[arg(long, default_value = "*")]
     host: String,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Rules: all, or those of a user or of something
+    /// List ACLs, optionally filtered by principal or resource
     List {
-        /// Those of this user alone
+        /// Match only the ACLs of this principal
         #[arg(long, value_name = "User:NAME")]
         principal: Option<String>,
         #[command(flatten)]
         on: Resources,
     },
-    /// Allow a user to do something; who may read or write may also see
+    /// Add ALLOW ACLs; read and write imply describe
     Allow(Rule),
-    /// Forbid it, whatever else allows it
+    /// Add DENY ACLs, which override ALLOW ACLs
     Deny(Rule),
-    /// Take back rules of a user, or all that speak of something
+    /// Remove the ACLs that match a principal or resource
     Remove {
-        /// Those of this user alone
+        /// Match only the ACLs of this principal
         #[arg(long, value_name = "User:NAME")]
         principal: Option<String>,
         #[command(flatten)]
@@ -195,7 +195,9 @@ async fn list(
 async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Result<(), String> {
     let on = rule.on.each();
     if on.is_empty() {
-        return Err("say of what: --topic, --group, --transactional-id or --cluster".to_owned());
+        return Err(
+            "specify a resource: --topic, --group, --transactional-id or --cluster".to_owned()
+        );
     }
     // Kafka would store an ACL with such a host, and never apply it.
     auth::acl::check_host(&rule.host)?;
@@ -219,7 +221,7 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
         .map(|one| refused(&rule.principal, one.error_code, one.error_message.as_deref()))
         .collect();
     all_fine(failed)?;
-    print_line(&format!("{}: {count} rules made", rule.principal));
+    print_line(&format!("{}: {count} ACLs created", rule.principal));
     Ok(())
 }
 
@@ -229,10 +231,9 @@ async fn remove(
     on: &Resources,
 ) -> Result<(), String> {
     if principal.is_none() && on.each().is_empty() {
-        return Err(
-            "say whose or of what: --principal, --topic, --group, --transactional-id, --cluster"
-                .to_owned(),
-        );
+        return Err("specify a principal or a resource: --principal, --topic, --group, \
+             --transactional-id, --cluster"
+            .to_owned());
     }
     let filter =
         |(resource_type_filter, pattern_type_filter, resource_name_filter)| DeleteAclsFilter {
@@ -252,6 +253,6 @@ async fn remove(
         failed.map(|one| refused("ACLs", one.error_code, one.error_message.as_deref())).collect();
     all_fine(failed)?;
     let count: usize = told.filter_results.iter().map(|one| one.matching_acls.len()).sum();
-    print_line(&format!("{count} rules removed"));
+    print_line(&format!("{count} ACLs removed"));
     Ok(())
 }

@@ -39,31 +39,38 @@ impl Kind {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Settings and where each value comes from; only those that differ from the default, unless --all
+    /// Show non-default settings and the source of each value
     Describe {
+        /// Resource type
         kind: Kind,
-        /// A topic's name, a broker's id, or a group's
+        /// Topic name, broker id or group id
         name: String,
-        /// Also defaults
+        /// Include settings that have their default value
         #[arg(long)]
         all: bool,
-        /// Also what each one does
+        /// Include the description of each setting
         #[arg(long)]
         documentation: bool,
     },
-    /// Change settings; the others stay. Takes effect at once
+    /// Change the given settings without a restart; other settings keep their values
     Set {
+        /// Resource type
         kind: Kind,
+        /// Topic name, broker id or group id; an empty broker id means cluster-wide
         name: String,
+        /// Settings to change
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = pair)]
         settings: Vec<(String, String)>,
         #[command(flatten)]
         dry_run: DryRun,
     },
-    /// Go back to the default
+    /// Remove overrides, so that the defaults apply again
     Unset {
+        /// Resource type
         kind: Kind,
+        /// Topic name, broker id or group id; an empty broker id means cluster-wide
         name: String,
+        /// Names of the settings to remove
         #[arg(required = true, value_name = "NAME")]
         settings: Vec<String>,
         #[command(flatten)]
@@ -76,8 +83,9 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Describe { kind, name, all, documentation } => {
             let mut entries = entries(cluster, kind, &name, documentation).await?;
             entries.sort_by(|a, b| a.name.cmp(&b.name));
-            let columns = ["NAME", "VALUE", "SOURCE", "READ-ONLY", "ABOUT"];
-            let mut view = View::new(&columns[..if documentation { 5 } else { 4 }]);
+            let columns = ["NAME", "VALUE", "SOURCE", "READ-ONLY", "DOCUMENTATION"];
+            let mut view = View::new(&columns[..if documentation { 5 } else { 4 }])
+                .legacy_key("DOCUMENTATION", "about");
             for entry in entries {
                 if all || entry.config_source != SOURCE_DEFAULT {
                     let mut row = vec![
@@ -134,7 +142,7 @@ async fn alter_and_tell(
     dry_run: bool,
 ) -> Result<(), String> {
     alter(cluster, kind, name, changes, dry_run).await?;
-    print_line(&format!("{name}: {}", if dry_run { "checked, not changed" } else { "changed" }));
+    print_line(&format!("{name}: {}", if dry_run { "validated, not changed" } else { "changed" }));
     Ok(())
 }
 
@@ -174,7 +182,7 @@ async fn entries(
         None => cluster.ask(&request).await?,
     };
     let result = response.results.into_iter().next();
-    let result = result.ok_or("the broker said nothing of it")?;
+    let result = result.ok_or("the broker returned no result")?;
     if result.error_code != 0 {
         return Err(refused(name, result.error_code, result.error_message.as_deref()));
     }

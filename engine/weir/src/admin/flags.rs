@@ -11,7 +11,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 /// A flag that only looks.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct DryRun {
-    /// Check, and change nothing
+    /// Validate the request without changing anything
     #[arg(long, action = ArgAction::SetTrue)]
     pub(super) dry_run: bool,
 }

@@ -24,63 +24,70 @@ use wire::messages::{
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// The groups: their type (classic, consumer, share or streams), what their members speak, their state
+    /// List groups with their type (classic, consumer, share or streams), protocol and state
     List {
-        /// Only in this state, as Stable or Empty; may be repeated
+        /// Show only groups in this state, such as Stable or Empty; may be repeated
         #[arg(long)]
         state: Vec<String>,
     },
-    /// Committed offsets (of a share group: below which all is done), ends of the logs, lag, and who reads what
+    /// Show committed offsets (start offsets for share groups), log end offsets, lag and consumers
     Describe {
+        /// Group ids
         #[arg(required = true)]
         groups: Vec<String>,
-        /// The members instead of the offsets
+        /// Show the members instead of the offsets
         #[arg(long)]
         members: bool,
-        /// Of share groups: records in flight, delivered and rejected, where Weir coordinates the group and leads the partition
+        /// Show a share group's in-flight, delivered and rejected records; Weir must coordinate the
+        /// group and lead the partition
         #[arg(long, conflicts_with = "members")]
         deliveries: bool,
     },
-    /// Who is in groups, in which epoch, and what each has
+    /// List group members with their epochs and assignments
     Members {
+        /// Group ids
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Delete groups without members, with their offsets
+    /// Delete empty groups and their committed offsets
     Delete {
+        /// Group ids
         #[arg(required = true)]
         groups: Vec<String>,
     },
-    /// Forget a group's offsets of topics it is not subscribed to
+    /// Delete a group's committed offsets for topics that it does not subscribe to
     DeleteOffsets {
+        /// Group id
         group: String,
-        /// TOPIC or TOPIC:0,1
+        /// Topic or partitions, as TOPIC or TOPIC:0,1
         #[arg(long, short, required = true)]
         topic: Vec<String>,
     },
-    /// Move a group without members to other offsets: shows what would be done, and does it with --execute
+    /// Reset the offsets of an empty group; a dry run without --execute
     #[command(group(ArgGroup::new("to").required(true)))]
     ResetOffsets {
+        /// Group id
         group: String,
-        /// TOPIC or TOPIC:0,1; all topics that the group has offsets of unless given
+        /// Topic or partitions, as TOPIC or TOPIC:0,1 (default: all topics with committed offsets)
         #[arg(long, short)]
         topic: Vec<String>,
-        /// To the first offset there is
+        /// Reset to the earliest offset
         #[arg(long, group = "to")]
         to_earliest: bool,
-        /// To the end
+        /// Reset to the latest offset
         #[arg(long, group = "to")]
         to_latest: bool,
-        /// To this offset
+        /// Reset to this offset
         #[arg(long, group = "to", value_name = "OFFSET")]
         to_offset: Option<i64>,
-        /// To the first record at or after this time: 2026-01-31T12:00:00Z, or milliseconds since 1970
+        /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, or milliseconds
+        /// since 1970
         #[arg(long, group = "to", value_name = "TIME", value_parser = time)]
         to_datetime: Option<i64>,
-        /// Forward by so many, or back by a negative number
+        /// Shift the offsets by this number; a negative number rewinds
         #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
         shift_by: Option<i64>,
-        /// Do it
+        /// Commit the new offsets
         #[arg(long)]
         execute: bool,
     },
@@ -223,7 +230,7 @@ async fn described(cluster: &mut Cluster, group: &str) -> Result<Shown, String> 
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
     let response: DescribeGroupsResponse = cluster.ask_at(&address, &request).await?;
     let found = response.groups.into_iter().next();
-    let found = found.ok_or("the broker said nothing of the group")?;
+    let found = found.ok_or("the broker returned no result for the group")?;
     if found.error_code != 0 {
         return Err(refused(group, found.error_code, found.error_message.as_deref()));
     }
@@ -482,7 +489,7 @@ async fn partitions_named(
         };
         let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
         let found = metadata.topics.first().filter(|topic| topic.error_code == 0);
-        let found = found.ok_or_else(|| format!("there is no topic {topic}"))?;
+        let found = found.ok_or_else(|| format!("topic {topic} does not exist"))?;
         let all: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
         let wanted = match indexes {
             None => all.clone(),
@@ -514,7 +521,7 @@ async fn delete_offsets(
         topics.dedup();
         let told = share_group::forget(cluster, &group, topics).await?;
         let forgotten = told.iter().filter_map(|told| told.as_ref().ok());
-        forgotten.for_each(|topic| print_line(&format!("{topic}: forgotten")));
+        forgotten.for_each(|topic| print_line(&format!("{topic}: offsets deleted")));
         return all_fine(told.into_iter().filter_map(Result::err).collect());
     }
     let mut by_topic: BTreeMap<String, Vec<OffsetDeletePartition>> = BTreeMap::new();
@@ -534,7 +541,7 @@ async fn delete_offsets(
         for partition in topic.partitions {
             let what = format!("{}-{}", topic.name, partition.partition_index);
             if partition.error_code == 0 {
-                print_line(&format!("{what}: forgotten"));
+                print_line(&format!("{what}: offsets deleted"));
             } else {
                 failures.push(refused(&what, partition.error_code, None));
             }
@@ -584,7 +591,7 @@ async fn reset(
     for partition in partitions {
         let what = || format!("{}-{}", partition.0, partition.1);
         let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
-            return Err(format!("{}: its leader cannot be asked", what()));
+            return Err(format!("{}: the partition leader is unavailable", what()));
         };
         let now = before.get(&partition).copied();
         let new = match to {
@@ -612,7 +619,7 @@ async fn reset(
     }
     view.show(format);
     if !execute && format == Format::Table {
-        print_line("nothing was changed: add --execute to do it");
+        print_line("nothing was changed; add --execute to reset the offsets");
     }
     Ok(())
 }
@@ -645,7 +652,8 @@ async fn commit(
         None => Ok(()),
         Some(partition) => match ErrorCode::from_code(partition.error_code) {
             ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress => Err(format!(
-                "group {group} has members: stop them first, or they would go on from where they are"
+                "group {group} has members; stop them first, or they would overwrite the new \
+                 offsets"
             )),
             error => Err(refused(group, error.code(), None)),
         },

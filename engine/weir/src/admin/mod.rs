@@ -1,6 +1,6 @@
-//! `weir topic | group | config | transaction | cluster | user | acl`: administration over the wire, of any Kafka cluster.
+//! The admin commands. They use only the Kafka protocol, so they work with any Kafka cluster.
 //!
-//! In: flags. Out: a table or JSON on standard output. Never: anything of this process's broker.
+//! In: flags. Out: a table or JSON on standard output. Never: broker internals.
 
 mod acl;
 mod cluster;
@@ -30,30 +30,30 @@ enum Admin {
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::Verb),
-    /// List and describe groups of every kind, their lag and members; reset and delete offsets
+    /// List, describe and delete groups; show lag; reset and delete offsets
     #[command(subcommand)]
     Group(group::Verb),
-    /// Show and change the settings of topics; show those of brokers
+    /// Show and change the configuration of topics, brokers and groups
     #[command(subcommand)]
     Config(config::Verb),
-    /// List and describe transactions
+    /// List, describe and abort transactions; list producers
     #[command(subcommand)]
     Transaction(transaction::Verb),
-    /// Show brokers and partitions that lack copies; move partitions, elect leaders
+    /// Show cluster health, reassign partitions, elect leaders and manage the controller quorum
     #[command(subcommand)]
     Cluster(cluster::Verb),
-    /// Who may log in by SCRAM, and by which password
+    /// Manage SCRAM users and their passwords
     #[command(subcommand)]
     User(user::Verb),
-    /// Who may do what
+    /// List, add and remove ACLs
     #[command(subcommand)]
     Acl(acl::Verb),
 }
 
-/// What every verb takes.
+/// The connection and output options that all admin commands share.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Where {
-    /// Brokers to start from
+    /// Bootstrap brokers to connect to
     #[arg(
         long,
         short = 'b',
@@ -63,10 +63,10 @@ pub(crate) struct Where {
         default_value = "127.0.0.1:9092"
     )]
     bootstrap_server: String,
-    /// File of Kafka's client properties: TLS (ssl.*), SASL (sasl.*), security.protocol
+    /// Kafka client properties file with security.protocol, TLS (ssl.*) and SASL (sasl.*) settings
     #[arg(long, global = true, env = "WEIR_COMMAND_CONFIG", value_name = "FILE")]
     command_config: Option<CommandConfig>,
-    /// How the answer is shown
+    /// Output format
     #[arg(long, global = true, value_enum, default_value = "table")]
     format: Format,
 }

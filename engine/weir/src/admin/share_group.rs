@@ -51,7 +51,7 @@ pub(super) async fn offsets(
     let address = cluster.coordinator_of(group).await?;
     let response: DescribeShareGroupOffsetsResponse = cluster.ask_at(&address, &request).await?;
     let found = response.groups.into_iter().next();
-    let found = found.ok_or("the broker said nothing of the group")?;
+    let found = found.ok_or("the broker returned no result for the group")?;
     if found.error_code != 0 {
         return Err(refused(group, found.error_code, found.error_message.as_deref()));
     }
@@ -146,7 +146,7 @@ pub(super) async fn deliveries(
         let address = cluster.coordinator_of(&group).await?;
         if described(cluster, &address, &group).await?.is_none() {
             failures.push(format!(
-                "{group} is no share group: `weir group list` tells each group's type"
+                "{group} is not a share group; `weir group list` shows each group's type"
             ));
             continue;
         }

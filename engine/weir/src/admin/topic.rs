@@ -23,39 +23,41 @@ const TIMEOUT_MS: i32 = 30_000;
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// The topics, and how many partitions and replicas they have
+    /// List topics with their partition count and replication factor
     List {
-        /// Also the broker's own
+        /// Include internal topics
         #[arg(long)]
         internal: bool,
     },
-    /// Partitions, leaders, offsets, sizes, and the settings that differ from the default
+    /// Show partitions, leaders, offsets, sizes and non-default settings
     Describe {
-        /// Which; all but internal ones if none is named
+        /// Topic names (default: all except internal topics)
         topics: Vec<String>,
     },
-    /// Make a topic
+    /// Create a topic
     Create {
+        /// Topic name
         topic: String,
-        /// Partitions; the broker's default unless given
+        /// Number of partitions (default: the broker's num.partitions)
         #[arg(long, short)]
         partitions: Option<i32>,
-        /// Replicas; the broker's default unless given
+        /// Replication factor (default: the broker's default.replication.factor)
         #[arg(long, short)]
         replication_factor: Option<i16>,
-        /// A setting; may be repeated
+        /// Topic setting; may be repeated
         #[arg(long, short, value_name = "NAME=VALUE", value_parser = pair, action = ArgAction::Append)]
         config: Vec<(String, String)>,
-        /// Be content if there is one of this name
+        /// Succeed if the topic already exists
         #[arg(long)]
         if_not_exists: bool,
         #[command(flatten)]
         dry_run: DryRun,
     },
-    /// Give a topic more partitions
+    /// Increase the partition count of a topic
     Alter {
+        /// Topic name
         topic: String,
-        /// How many it is to have
+        /// New total number of partitions
         #[arg(long, short)]
         partitions: i32,
         #[command(flatten)]
@@ -63,19 +65,22 @@ pub(crate) enum Verb {
     },
     /// Delete topics and all their records
     Delete {
+        /// Topic names
         #[arg(required = true)]
         topics: Vec<String>,
-        /// Be content if there is none of this name
+        /// Succeed if a topic does not exist
         #[arg(long)]
         if_exists: bool,
     },
     /// Delete the records of a partition below an offset
+    #[command(name = "delete-records", visible_alias = "trim")]
     Trim {
+        /// Topic name
         topic: String,
-        /// Which partition
+        /// Partition number
         #[arg(long, short)]
         partition: i32,
-        /// First offset to keep; -1: none of those there are now
+        /// First offset to keep; -1 deletes up to the high watermark
         #[arg(long, short, allow_negative_numbers = true)]
         offset: i64,
     },
@@ -120,7 +125,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
 }
 
 fn told(dry_run: bool) -> &'static str {
-    if dry_run { " (checked, not done)" } else { "" }
+    if dry_run { " (dry run)" } else { "" }
 }
 
 async fn list_topics(cluster: &mut Cluster, internal: bool, format: Format) -> Result<(), String> {
@@ -248,12 +253,12 @@ async fn create(
     let request =
         CreateTopicsRequest { topics: vec![new], timeout_ms: TIMEOUT_MS, validate_only: dry_run };
     let response: CreateTopicsResponse = cluster.ask_controller(&request).await?;
-    let result = response.topics.first().ok_or("the broker said nothing of the topic")?;
+    let result = response.topics.first().ok_or("the broker returned no result for the topic")?;
     let exists = ErrorCode::from_code(result.error_code) == ErrorCode::TopicAlreadyExists;
     if result.error_code != 0 && !(exists && if_not_exists) {
         return Err(refused(&name, result.error_code, result.error_message.as_deref()));
     }
-    let what = if exists { "was there" } else { "made" };
+    let what = if exists { "already exists" } else { "created" };
     if !dry_run {
         until_known(cluster, &name).await?;
     }
@@ -290,7 +295,7 @@ async fn delete(cluster: &mut Cluster, topics: Vec<String>, if_exists: bool) -> 
         match ErrorCode::from_code(result.error_code) {
             ErrorCode::None => print_line(&format!("{name}: deleted")),
             ErrorCode::UnknownTopicOrPartition if if_exists => {
-                print_line(&format!("{name}: was not there"));
+                print_line(&format!("{name}: does not exist"));
             }
             _ => {
                 failures.push(refused(&name, result.error_code, result.error_message.as_deref()));
@@ -311,13 +316,15 @@ async fn trim(
     let leader = leaders
         .get(&(topic.clone(), partition))
         .and_then(|leader| cluster.address_of(*leader))
-        .ok_or_else(|| format!("{topic}-{partition}: there is no such partition, or no leader"))?;
+        .ok_or_else(|| {
+            format!("{topic}-{partition}: the partition does not exist or has no leader")
+        })?;
     let asked = DeleteRecordsPartition { partition_index: partition, offset };
     let asked = DeleteRecordsTopic { name: topic.clone(), partitions: vec![asked] };
     let request = DeleteRecordsRequest { topics: vec![asked], timeout_ms: TIMEOUT_MS };
     let response: DeleteRecordsResponse = cluster.ask_at(&leader, &request).await?;
     let result = response.topics.first().and_then(|topic| topic.partitions.first());
-    let result = result.ok_or("the broker said nothing of the partition")?;
+    let result = result.ok_or("the broker returned no result for the partition")?;
     if result.error_code != 0 {
         return Err(refused(&format!("{topic}-{partition}"), result.error_code, None));
     }

@@ -18,38 +18,42 @@ use wire::messages::{
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// The transactional ids that the brokers know
+    /// List transactional ids and their state
     List {
-        /// Only in this state, as Ongoing; may be repeated
+        /// Show only transactions in this state, such as Ongoing; may be repeated
         #[arg(long)]
         state: Vec<String>,
-        /// Only those whose transaction has run for so long
+        /// Show only transactions that have been running for longer than this time
         #[arg(long, value_name = "MS", default_value_t = -1)]
         running_longer_than_ms: i64,
     },
-    /// State, producer and partitions of transactional ids
+    /// Show the state, producer and partitions of transactional ids
     Describe {
+        /// Transactional ids
         #[arg(required = true, value_name = "TRANSACTIONAL-ID")]
         ids: Vec<String>,
     },
-    /// The producers that a topic's partitions know, and since where their transactions are open
+    /// List the producers of a topic's partitions and the start offsets of their open transactions
     Producers {
+        /// Topic name
         topic: String,
-        /// Only those with an open transaction: what holds back readers of committed records
+        /// Show only producers with an open transaction, which blocks `read_committed` consumers
         #[arg(long)]
         open: bool,
     },
-    /// Aborts the transaction of a transactional id and fences its producer; or, with --topic, the
-    /// one that hangs in a partition and that no coordinator knows any more
+    /// Abort the transaction of a transactional id and fence its producer; with --topic, abort a
+    /// hanging transaction in one partition
     Abort {
+        /// Transactional id whose transaction is aborted
         #[arg(value_name = "TRANSACTIONAL-ID", required_unless_present = "topic")]
         id: Option<String>,
-        /// Where it hangs
+        /// Topic of the hanging transaction
         #[arg(long, requires = "partition", requires = "start_offset", conflicts_with = "id")]
         topic: Option<String>,
+        /// Partition of the hanging transaction
         #[arg(long)]
         partition: Option<i32>,
-        /// Where it begins there, as `weir transaction producers` shows it
+        /// Start offset of the hanging transaction, from `weir transaction producers`
         #[arg(long)]
         start_offset: Option<i64>,
     },
@@ -72,7 +76,9 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             let place = (partition.unwrap_or_default(), start_offset.unwrap_or_default());
             abort_hanging(cluster, topic, place.0, place.1).await
         }
-        Verb::Abort { .. } => Err("a transactional id or a place is expected".to_owned()),
+        Verb::Abort { .. } => {
+            Err("specify a transactional id, or --topic, --partition and --start-offset".to_owned())
+        }
     }
 }
 
@@ -94,7 +100,7 @@ async fn list(
             return Err(refused(&node.address, response.error_code, None));
         }
         if let Some(unknown) = response.unknown_state_filters.first() {
-            return Err(format!("{unknown:?} is no state of a transaction"));
+            return Err(format!("{unknown:?} is not a transaction state"));
         }
         for found in response.transaction_states {
             view.row(vec![
@@ -162,7 +168,7 @@ async fn producers_of(
     let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
     let mut found = Vec::new();
     for ((name, index), leader) in leaders_of(&metadata) {
-        let address = cluster.address_of(leader).ok_or("its leader is not known")?;
+        let address = cluster.address_of(leader).ok_or("the partition leader is unknown")?;
         let asked = DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
         let request = DescribeProducersRequest { topics: vec![asked] };
         let response: DescribeProducersResponse = cluster.ask_at(&address, &request).await?;
@@ -174,7 +180,7 @@ async fn producers_of(
         }
     }
     if found.is_empty() {
-        return Err(format!("{topic}: there is no such topic"));
+        return Err(format!("{topic}: the topic does not exist"));
     }
     Ok(found)
 }
@@ -215,7 +221,7 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
     // Taking over an id that nobody has would make it.
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
     let response: DescribeTransactionsResponse = cluster.ask_at(&coordinator, &request).await?;
-    let known = response.transaction_states.first().ok_or("the broker said nothing of it")?;
+    let known = response.transaction_states.first().ok_or("the broker returned no result")?;
     if known.error_code != 0 {
         return Err(refused(id, known.error_code, None));
     }
@@ -229,7 +235,8 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
         match ErrorCode::from_code(response.error_code) {
             ErrorCode::None => {
                 print_line(&format!(
-                    "{id}: no transaction is open; its producer must begin anew (epoch {} now)",
+                    "{id}: no transaction is open; the producer is fenced and must restart (new \
+                     epoch {})",
                     response.producer_epoch
                 ));
                 return Ok(());
@@ -238,7 +245,7 @@ async fn abort(cluster: &mut Cluster, id: &str) -> Result<(), String> {
             _ => return Err(refused(id, response.error_code, None)),
         }
     }
-    Err(format!("{id}: its transaction is still being ended; see `weir transaction describe`"))
+    Err(format!("{id}: the transaction is still completing; see `weir transaction describe`"))
 }
 
 async fn abort_hanging(
@@ -252,7 +259,7 @@ async fn abort_hanging(
     let (_, address, producers) = found
         .into_iter()
         .find(|(index, ..)| *index == partition)
-        .ok_or_else(|| format!("{place}: there is no such partition"))?;
+        .ok_or_else(|| format!("{place}: the partition does not exist"))?;
     let producer = producers
         .into_iter()
         .find(|producer| producer.current_txn_start_offset == Some(start_offset))
@@ -276,6 +283,6 @@ async fn abort_hanging(
             Ok(())
         }
         Some(error) => Err(refused(&place, error, None)),
-        None => Err(format!("{place}: the broker said nothing of it")),
+        None => Err(format!("{place}: the broker returned no result")),
     }
 }

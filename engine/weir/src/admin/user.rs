@@ -34,23 +34,27 @@ impl Mechanism {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Users, and how they may log in
+    /// List users and their SCRAM mechanisms
     List,
-    /// Give a user a password, or another one
+    /// Create a user or change its password
     Set {
+        /// User name
         name: String,
-        /// File whose first line is the password; -: standard input
+        /// File whose first line is the password, or - for standard input
         #[arg(long, value_name = "FILE")]
         password_file: String,
-        /// For which mechanism; without it for both
+        /// SCRAM mechanism (default: both)
         #[arg(long, value_enum)]
         mechanism: Option<Mechanism>,
-        /// Rounds that a guess costs, too
+        /// SCRAM iteration count; a higher count slows down password guessing
         #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(i32).range(4096..=16384))]
         iterations: i32,
     },
-    /// Take a user's passwords away; connections that are open stay
-    Delete { name: String },
+    /// Delete a user's credentials; existing connections stay open
+    Delete {
+        /// User name
+        name: String,
+    },
 }
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
@@ -71,14 +75,14 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 let upsertion = salted(&name, &password, hash, iterations);
                 alter(cluster, Vec::new(), vec![upsertion]).await?;
             }
-            print_line(&format!("{name}: may log in"));
+            print_line(&format!("{name}: SCRAM credentials set"));
             Ok(())
         }
         Verb::Delete { name } => {
             let mechanisms = known(cluster).await?.into_iter().filter(|(user, ..)| *user == name);
             let mechanisms: Vec<Hash> = mechanisms.map(|(_, hash, _)| hash).collect();
             if mechanisms.is_empty() {
-                return Err(format!("{name}: there is no such user"));
+                return Err(format!("{name}: the user does not exist"));
             }
             for hash in mechanisms {
                 let deletion = ScramDeletion { name: name.clone(), mechanism: hash.number() };

@@ -16,11 +16,20 @@ pub(crate) enum Format {
 pub(crate) struct View {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
+    /// Additional JSON keys, each with the index of the column that it repeats.
+    legacy_keys: Vec<(&'static str, usize)>,
 }
 
 impl View {
     pub(crate) fn new(columns: &[&'static str]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new() }
+        Self { columns: columns.to_vec(), rows: Vec::new(), legacy_keys: Vec::new() }
+    }
+
+    /// Repeats `column`, if the view has it, under the JSON key that earlier releases used.
+    pub(crate) fn legacy_key(mut self, column: &str, key: &'static str) -> Self {
+        let index = self.columns.iter().position(|name| *name == column);
+        self.legacy_keys.extend(index.map(|index| (key, index)));
+        self
     }
 
     pub(crate) fn row(&mut self, cells: Vec<Value>) {
@@ -36,8 +45,10 @@ impl View {
     pub(crate) fn json(&self) -> Value {
         let key = |column: &str| column.to_lowercase().replace('-', "_");
         let object = |row: &Vec<Value>| {
-            let pairs = self.columns.iter().zip(row);
-            Value::Object(pairs.map(|(c, v)| (key(c), v.clone())).collect::<Map<_, _>>())
+            let pairs = self.columns.iter().zip(row).map(|(c, v)| (key(c), v.clone()));
+            let legacy =
+                self.legacy_keys.iter().map(|&(key, at)| (key.to_owned(), row[at].clone()));
+            Value::Object(pairs.chain(legacy).collect::<Map<_, _>>())
         };
         Value::Array(self.rows.iter().map(object).collect())
     }
@@ -120,6 +131,14 @@ fn printable_json(json: &str) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn a_legacy_key_appears_only_in_json() {
+        let mut view = View::new(&["ID", "LAG"]).legacy_key("LAG", "behind");
+        view.row(vec![json!(1), json!(7)]);
+        assert_eq!(view.table(), "ID  LAG\n 1    7\n");
+        assert_eq!(view.json(), json!([{"id": 1, "lag": 7, "behind": 7}]));
+    }
 
     #[test]
     fn a_name_cannot_forge_a_row_and_json_keeps_it_exactly() {

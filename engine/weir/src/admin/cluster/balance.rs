@@ -10,16 +10,16 @@ use wire::messages::DescribeClusterBroker;
 
 #[derive(Args)]
 pub(crate) struct Balance {
-    /// Brokers that are to have nothing, so that they may go
+    /// Brokers to drain of all replicas, for decommissioning
     #[arg(long, value_delimiter = ',', value_name = "ID[,...]")]
     without: Vec<i32>,
-    /// How many replicas each partition is to have; as many as now unless given
+    /// New replication factor (default: unchanged)
     #[arg(long)]
     replication_factor: Option<usize>,
-    /// Do it, and wait until it is done; else only what would change is told
+    /// Run the reassignment and wait for it; without this flag the command is a dry run
     #[arg(long)]
     execute: bool,
-    /// Copy no more than this from and to each broker
+    /// Limit reassignment traffic from and to each broker to this rate
     #[arg(long, value_name = "BYTES/S", value_parser = clap::value_parser!(u64).range(1..))]
     throttle: Option<u64>,
 }
@@ -31,7 +31,7 @@ fn takers(
     shadows: &[i32],
 ) -> Result<Vec<i32>, String> {
     if let Some(id) = without.iter().find(|id| brokers.iter().all(|one| one.broker_id != **id)) {
-        return Err(format!("there is no broker {id}"));
+        return Err(format!("broker {id} does not exist"));
     }
     // Who is only restarted would have to copy all that it has.
     let is_missed = |one: &&DescribeClusterBroker| {
@@ -39,7 +39,7 @@ fn takers(
     };
     if let Some(away) = brokers.iter().find(is_missed) {
         let id = away.broker_id;
-        return Err(format!("broker {id} is away: start it, or empty it with --without {id}"));
+        return Err(format!("broker {id} is fenced; start it, or drain it with --without {id}"));
     }
     let serves = brokers.iter().filter(|one| !one.is_fenced && !without.contains(&one.broker_id));
     Ok(serves.map(|one| one.broker_id).collect())
@@ -71,9 +71,9 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     let plan = reassign::work_out(cluster, &ids, Vec::new(), asked.replication_factor).await?;
     if !asked.execute {
         print_line(&match reassign::under_way(cluster, &brokers).await?.len() {
-            _ if !plan.is_empty() => "--execute does it".to_owned(),
-            0 => "nothing is to be done".to_owned(),
-            moving => format!("{moving} partitions are on their way: --execute waits for them"),
+            _ if !plan.is_empty() => "add --execute to start the reassignment".to_owned(),
+            0 => "no partition needs to move".to_owned(),
+            moving => format!("{moving} partitions are being reassigned; --execute waits for them"),
         });
         return Ok(());
     }
@@ -86,14 +86,14 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
         reassign::execute(cluster, &moves, None, asked.throttle).await?;
         reassign::until_done(cluster, &moves).await?;
         if let Err(why) = elections::elect(cluster, Vec::new(), false).await {
-            tell(&format!("not all are led by their first replica: {why}"));
+            tell(&format!("the preferred leader election failed for some partitions: {why}"));
         }
     }
     if asked.throttle.is_some() {
         let left = throttle::of_plans(cluster).await?;
         if !left.is_empty() {
             tell(&format!(
-                "throttles of earlier moves end where nothing moves any more: {}",
+                "removing the throttles of earlier reassignments that have finished: {}",
                 left.join(", ")
             ));
         }
@@ -105,13 +105,15 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     }
     if let Some((id, left)) = counts.iter().find(|(id, _)| asked.without.contains(id)) {
         return Err(format!(
-            "broker {id} has {left} replicas still, and may not go: `weir cluster reassign verify` shows what is being copied to it, and `cancel` ends that"
+            "broker {id} still has {left} replicas and cannot be removed; `weir cluster reassign \
+             verify` lists the reassignments to it, and `cancel` stops them"
         ));
     }
     let voters = quorum(cluster).await?.map_or(Vec::new(), |quorum| quorum.current_voters);
     for id in asked.without.iter().filter(|id| voters.iter().any(|one| one.replica_id == **id)) {
         tell(&format!(
-            "controller {id} votes still: weir cluster remove-controller {id}, before it goes for good"
+            "controller {id} is still a voter; run `weir cluster remove-controller {id}` before \
+             you decommission it"
         ));
     }
     Ok(())

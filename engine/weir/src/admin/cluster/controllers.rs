@@ -35,7 +35,9 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     };
     let end = quorum.current_voters.iter().map(|one| one.log_end_offset).max().unwrap_or_default();
     let mut view =
-        View::new(&["CONTROLLER", "ADDRESS", "ROLE", "BEHIND", "SILENT_MS", "DIRECTORY"]);
+        View::new(&["CONTROLLER", "ADDRESS", "ROLE", "LAG", "LAST-FETCH-AGE-MS", "DIRECTORY"])
+            .legacy_key("LAG", "behind")
+            .legacy_key("LAST-FETCH-AGE-MS", "silent_ms");
     let mut row = |one: &QuorumReplica, role: &str| {
         let behind = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
         let heard_ms = one.last_fetch_timestamp.max(one.last_caught_up_timestamp);
@@ -71,31 +73,33 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     let told: DescribeClusterResponse = cluster.ask_at(address, &asked).await?;
     if told.error_code != 0 {
         return Err(format!(
-            "{address} is no controller: give the address of its listener for controllers (controller.listener.names)"
+            "{address} is not a controller; use the address of a controller listener \
+             (controller.listener.names)"
         ));
     }
     let (own, _) = registered(cluster).await?;
     if told.cluster_id.is_empty() {
         return Err(format!(
-            "the controller at {address} has not found its cluster yet: wait, or name controllers of this cluster in its \
-             controller.quorum.bootstrap.servers"
+            "the controller at {address} has not found its cluster yet; wait, or list this \
+             cluster's controllers in its controller.quorum.bootstrap.servers"
         ));
     }
     if told.cluster_id != own {
         return Err(format!(
-            "the controller at {address} is of cluster {}, not of {own}: start it with an empty directory, and with controllers of \
-             this cluster in controller.quorum.bootstrap.servers",
+            "the controller at {address} belongs to cluster {}, not {own}; start it with an empty \
+             directory, and with controllers of this cluster in \
+             controller.quorum.bootstrap.servers",
             told.cluster_id
         ));
     }
     let request = DescribeQuorumRequest::of_metadata();
     let told: DescribeQuorumResponse = cluster.ask_at(address, &request).await?;
-    let quorum = told.metadata().ok_or_else(|| format!("{address} is no controller"))?;
+    let quorum = told.metadata().ok_or_else(|| format!("{address} is not a controller"))?;
     // One that does not lead knows of itself alone how far it is. Whether it votes is for the active one to say.
     let mut all = quorum.observers.iter().chain(&quorum.current_voters);
     let itself = all.find(|one| one.log_end_offset >= 0).filter(|_| quorum.error_code != 0);
     let Some(itself) = itself else {
-        print_line(&format!("the controller at {address} already has a vote"));
+        print_line(&format!("the controller at {address} is already a voter"));
         return Ok(());
     };
     let votes_in = |quorum: &DescribedQuorumPartition| {
@@ -104,7 +108,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     };
     let id = itself.replica_id;
     if votes_in(&known(cluster).await?.0) {
-        print_line(&format!("controller {id} already has a vote"));
+        print_line(&format!("controller {id} is already a voter"));
         return Ok(());
     }
     let node = told.nodes.iter().find(|node| node.node_id == id);
@@ -126,7 +130,7 @@ pub(super) async fn add(cluster: &mut Cluster, address: &str) -> Result<(), Stri
     if may_be_done && !votes_in(&quorum) {
         return Err(refusal());
     }
-    print_line(&format!("controller {id} votes now, one of {}", quorum.current_voters.len()));
+    print_line(&format!("controller {id} is now a voter, one of {}", quorum.current_voters.len()));
     advise(&quorum);
     Ok(())
 }
@@ -136,7 +140,7 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
     let (quorum, _) = known(cluster).await?;
     let Some(voter) = quorum.current_voters.iter().find(|one| one.replica_id == id) else {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
-        return Err(format!("controller {id} has no vote; {voters:?} have"));
+        return Err(format!("controller {id} is not a voter; the voters are {voters:?}"));
     };
     let request = RemoveRaftVoterRequest {
         cluster_id: None,
@@ -150,7 +154,7 @@ pub(super) async fn remove(cluster: &mut Cluster, id: i32) -> Result<(), String>
     if told.error_code != 0 && !is_done {
         return Err(refused("remove-controller", told.error_code, told.error_message.as_deref()));
     }
-    print_line(&format!("controller {id} has no vote any more"));
+    print_line(&format!("controller {id} is no longer a voter"));
     Ok(())
 }
 
@@ -159,7 +163,7 @@ fn advise(quorum: &DescribedQuorumPartition) {
     if voters.is_multiple_of(2) {
         let may_fail = (voters - 1) / 2;
         tell(&format!(
-            "{voters} controllers go on while {may_fail} of them are away, as {} do: give one more a vote",
+            "{voters} voters tolerate {may_fail} failures, the same as {}; add one more voter",
             voters - 1
         ));
     }

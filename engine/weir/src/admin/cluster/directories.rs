@@ -22,18 +22,18 @@ const LOOKS_TOLD: u32 = 20;
 pub(crate) struct Move {
     /// The broker's node.id
     broker: i32,
-    /// One of its log.dirs; where a partition is now, to give up its move
+    /// Destination in the broker's log.dirs; a partition's current directory cancels its move
     to: PathBuf,
-    /// What is in this directory
+    /// Move the partitions in this log directory
     #[arg(long, value_name = "DIR", required_unless_present = "topic")]
     from: Option<PathBuf>,
-    /// Partitions of this topic
+    /// Move the partitions of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only these of them
+    /// Move only these partitions of the topic
     #[arg(long, value_delimiter = ',', requires = "topic")]
     partitions: Vec<i32>,
-    /// Until they are there; fails if one does not arrive
+    /// Wait for the moves to finish, and fail if any does not
     #[arg(long)]
     wait: bool,
 }
@@ -62,8 +62,10 @@ fn held(
 }
 
 pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), String> {
-    let columns = ["BROKER", "DIRECTORY", "STATE", "PARTITIONS", "BYTES", "COMING", "FREE-BYTES"];
-    let (mut view, mut failures) = (View::new(&columns), Vec::new());
+    let columns =
+        ["BROKER", "DIRECTORY", "STATE", "PARTITIONS", "BYTES", "FUTURE-REPLICAS", "FREE-BYTES"];
+    let (mut view, mut failures) =
+        (View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming"), Vec::new());
     for node in cluster.nodes().to_vec() {
         let dirs = described(cluster, &node.address).await.map_err(|why| failures.push(why));
         for dir in dirs.unwrap_or_default() {
@@ -91,14 +93,19 @@ impl Move {
     ) -> Result<&'d DescribeLogDirsResult, String> {
         dirs.iter().find(|dir| Path::new(&dir.log_dir) == path).ok_or_else(|| {
             let known: Vec<&str> = dirs.iter().map(|dir| &*dir.log_dir).collect();
-            format!("broker {} has no {}, but {}", self.broker, path.display(), known.join(", "))
+            format!(
+                "broker {} has no log directory {}; its directories are {}",
+                self.broker,
+                path.display(),
+                known.join(", ")
+            )
         })
     }
 
     pub(super) async fn run(self, cluster: &mut Cluster) -> Result<(), String> {
         let address = cluster.address_of(self.broker);
         let address =
-            address.ok_or(format!("there is no broker {}, or it is away", self.broker))?;
+            address.ok_or(format!("broker {} does not exist or is fenced", self.broker))?;
         let dirs = described(cluster, &address).await?;
         let path = self.find(&dirs, &self.to)?.log_dir.clone();
         let from = match &self.from {
@@ -112,7 +119,7 @@ impl Move {
             chosen.retain(|(name, index)| name == topic && is_meant(*index));
             let lacks = |index: &i32| !chosen.contains(&(topic, *index));
             if chosen.is_empty() || self.partitions.iter().any(lacks) {
-                return Err(format!("broker {} has no such partition of {topic}", self.broker));
+                return Err(format!("broker {} has no matching partition of {topic}", self.broker));
             }
         }
         chosen.sort_unstable();
@@ -138,13 +145,13 @@ impl Move {
                 let dirs = described(cluster, &address).await?;
                 if held(self.find(&dirs, from)?, false).count() > 0 {
                     return Err(format!(
-                        "{} has got new partitions meanwhile: ask again",
+                        "{} received new partitions during the move; run the command again",
                         from.display()
                     ));
                 }
             }
         }
-        let are = if self.wait { "are in" } else { "are on their way to" };
+        let are = if self.wait { "are in" } else { "are moving to" };
         print_line(&format!("{} partitions {are} {path}", chosen.len()));
         Ok(())
     }
@@ -173,7 +180,10 @@ impl Move {
             looks += 1;
             if looks.is_multiple_of(LOOKS_TOLD) {
                 let bytes: i64 = ours(true).map(|(_, one)| one.partition_size).sum();
-                tell(&format!("{there} of {all} are there, and {bytes} bytes of others"));
+                tell(&format!(
+                    "{there} of {all} partitions have moved; {bytes} bytes of the others are \
+                     copied"
+                ));
             }
             runtime::timer::sleep(LOOK).await;
         }

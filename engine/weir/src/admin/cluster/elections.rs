@@ -51,6 +51,6 @@ pub(super) async fn elect(
             }
         }
     }
-    print_line(&format!("{elected} partitions have another leader"));
+    print_line(&format!("{elected} partitions have a new leader"));
     all_fine(failures)
 }

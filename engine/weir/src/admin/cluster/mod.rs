@@ -1,4 +1,4 @@
-//! `weir cluster`: who is there, which partitions lack copies, who is to lead and to have them.
+//! `weir cluster`: cluster health, quorum membership, reassignments and leader elections.
 
 mod balance;
 mod controllers;
@@ -26,54 +26,58 @@ use wire::messages::{
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// The cluster's id, controllers and features, and whether all partitions are well
+    /// Show the cluster id, controllers, feature levels and partition health
     Describe,
-    /// The brokers: where each is, what it leads, has and lacks
+    /// List brokers with their leader and replica counts; the state `away` means fenced
     Brokers,
-    /// The controllers: which of them is active, who votes, and how far each is
+    /// List the controller quorum: the leader, voters, observers and their lag
     Controllers,
-    /// Give a controller a vote, so that it decides with the others and may take the place of one that is gone
+    /// Add a running controller to the quorum as a voter
     AddController {
-        /// HOST:PORT where it listens for controllers
+        /// HOST:PORT of the controller's listener
         address: String,
     },
-    /// Take the vote of a controller that is gone for good, or is to go
+    /// Remove a voter from the controller quorum
     RemoveController {
-        /// Its node.id
+        /// The controller's node.id
         node: i32,
     },
-    /// Partitions with their leaders and replicas
+    /// List partitions with their leader, replicas and ISR
     Partitions {
-        /// Of these topics; of all if none is named
+        /// Topic names (default: all topics)
         topics: Vec<String>,
         #[command(flatten)]
         only: Only,
     },
-    /// Spread all partitions over all brokers that serve, or empty some of them
+    /// Balance replicas across all unfenced brokers, or drain brokers
     Balance(balance::Balance),
-    /// Move partitions to other brokers
+    /// Reassign partitions to other brokers
     #[command(subcommand)]
     Reassign(reassign::Verb),
-    /// The data directories of each broker: what is in them, what is on its way there, and how much is free
+    /// List each broker's log directories with their usage, future replicas and free space
     Directories,
-    /// Move partitions to another data directory of their broker, while clients go on
+    /// Move partitions between the log directories of a running broker
     Move(directories::Move),
-    /// Whether a node may be restarted now: nothing loses a second copy, and the controllers stay a majority. Fails if not
+    /// Check that a node is safe to restart: the other replicas are in sync and the quorum keeps
+    /// its majority; exits with code 1 otherwise
     RestartCheck {
-        /// Its node.id
+        /// The node.id of the broker or controller
         node: i32,
-        /// Until it may
+        /// Wait until the restart is safe
         #[arg(long)]
         wait: bool,
     },
-    /// Have the cluster forget a broker that is gone for good
-    Unregister { broker: i32 },
-    /// Have the first of each partition's replicas lead it again
+    /// Unregister a decommissioned broker
+    Unregister {
+        /// The broker's node.id
+        broker: i32,
+    },
+    /// Run a preferred leader election, or an unclean one with --unclean
     ElectLeaders {
-        /// Of these topics; of all if none is named
+        /// Topic names (default: all topics)
         #[arg(group = "scope")]
         topics: Vec<String>,
-        /// Where no replica is in sync that lives: take any, and LOSE the records that it lacks
+        /// Elect an out-of-sync replica if no ISR member is available; this can LOSE records
         #[arg(long, requires = "scope")]
         unclean: bool,
         /// Cover every topic, including the internal topics of groups and transactions
@@ -82,17 +86,17 @@ pub(crate) enum Verb {
     },
 }
 
-/// Which partitions are shown.
+/// The mutually exclusive filters of `weir cluster partitions`.
 #[derive(Args, Clone, Copy)]
 #[group(multiple = false)]
 pub(crate) struct Only {
-    /// Only those of which a replica is not in sync
+    /// Show only partitions with a replica outside the ISR
     #[arg(long)]
     under_replicated: bool,
-    /// Only those that take no acks=all, for fewer than min.insync.replicas are in sync
+    /// Show only partitions below min.insync.replicas, which reject acks=all
     #[arg(long)]
     under_min_isr: bool,
-    /// Only those without a leader
+    /// Show only partitions without a leader
     #[arg(long)]
     offline: bool,
 }
@@ -141,7 +145,7 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let versions: ApiVersionsResponse = cluster.ask(&request).await?;
     let features: Vec<String> =
         versions.features.iter().map(|one| format!("{}={}", one.name, one.level)).collect();
-    let mut view = View::new(&["WHAT", "VALUE"]);
+    let mut view = View::new(&["NAME", "VALUE"]).legacy_key("NAME", "what");
     let mut tell = |what: &str, value: Value| view.row(vec![json!(what), value]);
     tell("cluster id", json!(id));
     tell("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
@@ -172,8 +176,10 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let (_, brokers) = registered(cluster).await?;
     let all = all_partitions(cluster, Vec::new()).await?;
     let sizes = sizes_by_broker(cluster).await;
-    let columns = ["BROKER", "ADDRESS", "RACK", "STATE", "LEADS", "REPLICAS", "LACKS", "BYTES"];
-    let mut view = View::new(&columns);
+    let columns =
+        ["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "OUT-OF-SYNC", "BYTES"];
+    let mut view =
+        View::new(&columns).legacy_key("LEADERS", "leads").legacy_key("OUT-OF-SYNC", "lacks");
     for broker in brokers {
         let id = broker.broker_id;
         let count =
@@ -208,7 +214,8 @@ async fn partitions(
     let is_shown = |one: &MetadataPartition| {
         (!only.under_replicated || !lacks(one).is_empty()) && (!only.offline || one.leader_id < 0)
     };
-    let mut view = View::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "LACKS"]);
+    let mut view = View::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR", "OUT-OF-SYNC"])
+        .legacy_key("OUT-OF-SYNC", "lacks");
     for ((topic, index), one) in all.iter().filter(|(_, one)| is_shown(one)) {
         view.row(vec![
             json!(topic),
@@ -227,14 +234,15 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
     let (_, brokers) = registered(cluster).await?;
     if brokers.iter().any(|broker| broker.broker_id == broker_id && !broker.is_fenced) {
         return Err(format!(
-            "broker {broker_id} serves: move its partitions away, and stop it first"
+            "broker {broker_id} is running; reassign its partitions and stop it first"
         ));
     }
     let all = all_partitions(cluster, Vec::new()).await?;
     let has = all.values().filter(|one| one.replica_nodes.contains(&broker_id)).count();
     if has > 0 {
         return Err(format!(
-            "{has} partitions are to be on broker {broker_id}: move them first (weir cluster reassign plan)"
+            "{has} partitions are assigned to broker {broker_id}; move them first (weir cluster \
+             reassign plan)"
         ));
     }
     let request = UnregisterBrokerRequest { broker_id };
@@ -243,6 +251,6 @@ async fn unregister(cluster: &mut Cluster, broker_id: i32) -> Result<(), String>
         let what = format!("broker {broker_id}");
         return Err(refused(&what, told.error_code, told.error_message.as_deref()));
     }
-    print_line(&format!("broker {broker_id} is forgotten"));
+    print_line(&format!("broker {broker_id} is unregistered"));
     Ok(())
 }

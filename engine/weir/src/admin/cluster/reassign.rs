@@ -29,45 +29,48 @@ const LOOKS_MAX: usize = 6;
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Work out who is to have which partitions: as many each, in several racks, and as little copied as that takes
+    /// Generate a balanced, rack-aware reassignment plan that moves few replicas
     Plan {
-        /// The brokers that may have them: leave one out to empty it, name a new one to have it take its part
+        /// Target brokers; omit a broker to drain it, or include a new one to fill it
         #[arg(long, required = true, value_delimiter = ',', value_name = "ID[,...]")]
         brokers: Vec<i32>,
-        /// Of these topics; may be repeated; of all if none is named
+        /// Topic to reassign; may be repeated (default: all topics)
         #[arg(long)]
         topic: Vec<String>,
-        /// How many replicas each partition is to have; as many as now unless given
+        /// New replication factor (default: unchanged)
         #[arg(long)]
         replication_factor: Option<usize>,
-        /// Where the plan is written; to standard output unless given
+        /// Write the plan to this file (default: standard output)
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// Carry out a plan: clients go on meanwhile
+    /// Start the reassignments of a plan; the partitions stay available
     Execute {
+        /// Reassignment plan in JSON
         plan: PathBuf,
-        /// Write a plan here that takes it back; a file that has another plan is not written over
+        /// Write a rollback plan to this file; a file with a different plan is never overwritten
         #[arg(long, value_name = "FILE")]
         undo: Option<PathBuf>,
-        /// Copy no more than this from and to each broker; `verify` ends that
+        /// Limit reassignment traffic from and to each broker to this rate; `verify` removes the
+        /// throttle
         #[arg(long, value_name = "BYTES/S", value_parser = clap::value_parser!(u64).range(1..))]
         throttle: Option<u64>,
     },
-    /// What is on its way, and whether a plan is carried out; ends the throttle of its topics once nothing is
+    /// Show reassignments in progress, check a plan, and remove its throttle once it is complete
     Verify {
+        /// Reassignment plan in JSON
         plan: Option<PathBuf>,
-        /// Until nothing is on its way any more
+        /// Wait until the reassignments finish
         #[arg(long)]
         wait: bool,
     },
-    /// Stop what is on its way: partitions stay where they were
+    /// Cancel reassignments in progress and restore the original replicas
     Cancel(Which),
 }
 
 #[derive(Args)]
 pub(crate) struct Which {
-    /// Only what this plan moves
+    /// Cancel only the reassignments in this plan
     plan: Option<PathBuf>,
 }
 
@@ -86,7 +89,7 @@ pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::Execute { plan, undo, throttle } => {
             let done = execute(cluster, &read(&plan)?, undo.as_deref(), throttle).await?;
             print_line(&format!(
-                "{done} partitions are on their way; see `weir cluster reassign verify {}`",
+                "{done} partitions are being reassigned; see `weir cluster reassign verify {}`",
                 plan.display()
             ));
             Ok(())
@@ -117,12 +120,13 @@ fn write(path: &Path, plan: &[Placed]) -> Result<(), String> {
 fn read(path: &Path) -> Result<Vec<Placed>, String> {
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-    parse(&text).map_err(|why| format!("{} is no plan: {why}", path.display()))
+    parse(&text)
+        .map_err(|why| format!("{} is not a valid reassignment plan: {why}", path.display()))
 }
 
 fn parse(text: &str) -> Result<Vec<Placed>, String> {
     let value: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    let partitions = value["partitions"].as_array().ok_or("it has no \"partitions\"")?;
+    let partitions = value["partitions"].as_array().ok_or("the key \"partitions\" is missing")?;
     let mut seen = BTreeSet::new();
     let one = |one: &Value| {
         let id = |id: &Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
@@ -135,15 +139,16 @@ fn parse(text: &str) -> Result<Vec<Placed>, String> {
         let replicas: Vec<i32> = replicas;
         let different: BTreeSet<_> = replicas.iter().collect();
         if replicas.is_empty() || different.len() < replicas.len() {
-            return Err(format!("{topic}-{partition} needs replicas, each on another broker"));
+            return Err(format!("{topic}-{partition} needs a non-empty list of distinct replicas"));
         }
         if one["log_dirs"].as_array().into_iter().flatten().any(|dir| dir != "any") {
             return Err(format!(
-                "{topic}-{partition} names directories: leave them out, and use weir cluster move afterwards"
+                "{topic}-{partition} specifies log directories; omit them, and use weir cluster \
+                 move afterwards"
             ));
         }
         if !seen.insert((topic.to_owned(), partition)) {
-            return Err(format!("{topic}-{partition} is in it twice"));
+            return Err(format!("{topic}-{partition} is listed twice"));
         }
         Ok(Placed { topic: topic.to_owned(), partition, replicas })
     };
@@ -161,7 +166,7 @@ pub(super) async fn work_out(
     let mut brokers = Brokers::new();
     for id in ids {
         let found = known.iter().find(|broker| broker.broker_id == *id && !broker.is_fenced);
-        let found = found.ok_or_else(|| format!("there is no broker {id}, or it is away"))?;
+        let found = found.ok_or_else(|| format!("broker {id} does not exist or is fenced"))?;
         brokers.insert(*id, found.rack.clone());
     }
     let all = all_partitions(cluster, topics).await?;
@@ -172,7 +177,8 @@ pub(super) async fn work_out(
     });
     if !waiting.is_empty() {
         tell(&format!(
-            "{} partitions are left out: they are being copied to a shadow, or to a broker that is away; cancel that to move them",
+            "{} partitions are left out because they are being reassigned to a shadow or a fenced \
+             broker; cancel those reassignments to move them",
             waiting.len()
         ));
     }
@@ -189,7 +195,7 @@ pub(super) async fn work_out(
     let most = copies.or_else(|| placed.iter().map(|one| one.replicas.len()).max()).unwrap_or(1);
     if copies == Some(0) || most > brokers.len() {
         return Err(format!(
-            "{most} replicas on {} brokers: name as many brokers as replicas at least",
+            "replication factor {most} exceeds the {} brokers; list more brokers",
             brokers.len()
         ));
     }
@@ -206,7 +212,7 @@ pub(super) async fn work_out(
         }
     }
     tell(&format!(
-        "{} of {} partitions change; {new} replicas are copied, about {} MB",
+        "{} of {} partitions change; {new} replicas are added, about {} MB",
         moved.len(),
         placed.len(),
         bytes / 1_000_000
@@ -228,7 +234,9 @@ async fn alter(
             Ok(more) => done += more,
             Err(why) if done == 0 && failures.is_empty() => return Err(why),
             Err(why) => {
-                failures.push(format!("after {done} partitions, for which it holds: {why}"));
+                failures.push(format!(
+                    "the request failed after it was applied to {done} partitions: {why}"
+                ));
                 break;
             }
         }
@@ -274,8 +282,8 @@ fn write_undo(path: &Path, before: &[Placed]) -> Result<(), String> {
     let is_file = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
     if is_file && std::fs::read_to_string(path).ok() != Some(text_of(before)) {
         return Err(format!(
-            "{} is there already, and may be the way back from an earlier run: remove it, or give --undo another name; \
-             nothing was begun",
+            "{} already exists and may be the rollback plan of an earlier run; remove it, or give \
+             --undo another name; no reassignment was started",
             path.display()
         ));
     }
@@ -303,12 +311,13 @@ pub(super) async fn execute(
             |id: &&i32| brokers.iter().any(|b| b.broker_id == **id && (only_adds || !b.is_fenced));
         if let Some(away) = one.replicas.iter().find(|id| !serves(id)) {
             return Err(format!(
-                "{}-{} is to be on broker {away}, which is away or unknown: nothing was begun",
+                "the plan assigns {}-{} to broker {away}, which is fenced or unknown; no \
+                 reassignment was started",
                 one.topic, one.partition
             ));
         }
         let known = known.ok_or_else(|| {
-            format!("{}-{}: there is no such partition", one.topic, one.partition)
+            format!("{}-{}: the partition does not exist", one.topic, one.partition)
         })?;
         let replicas = match moving.get(&(one.topic.clone(), one.partition)) {
             // Those that are still coming have nothing that others could copy, and nothing to go back to.
@@ -334,7 +343,8 @@ pub(super) async fn execute(
         && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
     {
         tell(&format!(
-            "a throttle may be left; `reassign verify PLAN` ends it, or the same `balance` again: {why}"
+            "a throttle may remain; remove it with `reassign verify PLAN`, or repeat the \
+             `balance` command: {why}"
         ));
     }
     begun
@@ -420,7 +430,7 @@ async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result
         }
         if moving < told {
             told = moving;
-            tell(&format!("{told} partitions are on their way"));
+            tell(&format!("{told} partitions are being reassigned"));
         }
         timer::sleep(LOOK_EVERY).await;
     }
@@ -434,7 +444,8 @@ pub(super) async fn until_done(cluster: &mut Cluster, plan: &[Placed]) -> Result
     let differs =
         |one: &&Placed| now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas);
     let differ = plan.iter().filter(differs);
-    let name = |one: &Placed| format!("{}-{} is not where it was to be", one.topic, one.partition);
+    let name =
+        |one: &Placed| format!("{}-{} did not reach its target replicas", one.topic, one.partition);
     all_fine(differ.map(name).collect())
 }
 
@@ -448,7 +459,9 @@ async fn verify(
         until_arrived(cluster, plan).await?;
     }
     let moving = ongoing(cluster).await?;
-    let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "COMING", "GOING"]);
+    let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
+        .legacy_key("ADDING", "coming")
+        .legacy_key("REMOVING", "going");
     let mut rest = Vec::new();
     for ((topic, partition), [replicas, coming, going]) in &moving {
         view.row(vec![
@@ -465,13 +478,13 @@ async fn verify(
         for one in plan {
             let key = (one.topic.clone(), one.partition);
             if moving.contains_key(&key) {
-                rest.push(format!("{}-{} is on its way", key.0, key.1));
+                rest.push(format!("{}-{} is being reassigned", key.0, key.1));
                 continue;
             }
             let replicas = all.get(&key);
             let state = if replicas == Some(&one.replicas) { "done" } else { "differs" };
             if state == "differs" {
-                rest.push(format!("{}-{} is not where the plan has it", key.0, key.1));
+                rest.push(format!("the replicas of {}-{} do not match the plan", key.0, key.1));
             }
             let none = Vec::<i32>::new();
             view.row(vec![
@@ -520,7 +533,7 @@ async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), St
     // Some of a plan may have arrived, or never have been begun.
     let planned = plan.into_iter().flatten().map(|one| &one.topic);
     end_throttle(cluster, stops.iter().map(|(topic, _)| topic).chain(planned)).await?;
-    print_line(&format!("{done} partitions stay where they were"));
+    print_line(&format!("cancelled the reassignment of {done} partitions"));
     Ok(())
 }
 
@@ -543,7 +556,7 @@ mod tests {
         let path = dir.path().join("back.json");
         let on = |id| [Placed { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
         assert_eq!([write_undo(&path, &on(1)), write_undo(&path, &on(1))], [Ok(()), Ok(())]);
-        assert!(write_undo(&path, &on(2)).unwrap_err().contains("is there already"));
+        assert!(write_undo(&path, &on(2)).unwrap_err().contains("already exists"));
         assert_eq!(read(&path).unwrap(), on(1));
     }
 

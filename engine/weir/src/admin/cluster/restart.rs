@@ -120,18 +120,23 @@ async fn tell_interrupted(
     };
     let strict = own.iter().filter(is_strict).count();
     if alone > 0 {
-        tell(&format!("{alone} partitions have no other copy, and are away until it is back"));
+        tell(&format!(
+            "{alone} partitions have no other replica and will be offline during the restart"
+        ));
     }
     if strict > 0 {
         tell(&format!(
-            "{strict} partitions need all copies for acks=all (min.insync.replicas), and take none until it is back"
+            "{strict} partitions will fall below min.insync.replicas and reject acks=all during \
+             the restart"
         ));
     }
     Ok(())
 }
 
 fn show(reasons: &Reasons, format: Format) {
-    let mut view = View::new(&["WHAT", "WHY"]);
+    let mut view = View::new(&["RESOURCE", "REASON"])
+        .legacy_key("RESOURCE", "what")
+        .legacy_key("REASON", "why");
     reasons.iter().for_each(|(what, why)| view.row(vec![json!(what), json!(why)]));
     view.show(format);
 }
@@ -155,7 +160,7 @@ pub(super) async fn check(
         let is_known = brokers.iter().map(|broker| broker.broker_id);
         let is_unseen = controllers.is_none() && cluster.speaks(ApiKey::DescribeQuorum).await?;
         if !is_unseen && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
-            return Err(format!("there is no node {node}"));
+            return Err(format!("node {node} does not exist"));
         }
         let of_controllers = match &controllers {
             Some(first) => look_at_controllers(cluster, node, first).await?,
@@ -164,7 +169,8 @@ pub(super) async fn check(
                     cluster.ask(&DescribeQuorumRequest::of_metadata()).await?;
                 if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
                     return Err(
-                        "to see the controllers takes the right to describe the cluster".to_owned()
+                        "describing the quorum requires the Describe permission on the cluster"
+                            .to_owned(),
                     );
                 }
                 vec![("controllers".to_owned(), "none of them says how they are".to_owned())]
@@ -181,7 +187,8 @@ pub(super) async fn check(
             tell_interrupted(cluster, node, &all).await?;
             if controllers.is_some_and(|quorum| is_missed(node, &quorum)) {
                 tell(
-                    "the controllers are no majority until it is back: nothing of the cluster changes meanwhile",
+                    "the quorum will have no majority during the restart, so cluster metadata \
+                     cannot change",
                 );
             }
             match format {
@@ -197,7 +204,7 @@ pub(super) async fn check(
         if reasons.len() < told {
             told = reasons.len();
             let (what, why) = &reasons[0];
-            tell(&format!("not yet, for {told} reasons, as {what}: {why}"));
+            tell(&format!("waiting for {told} conditions to clear, such as {what}: {why}"));
         }
         timer::sleep(LOOK_EVERY).await;
     }

@@ -48,8 +48,8 @@ pub(super) async fn begin<'p>(
             let value = with(before, list);
             if value == "*" && before != value {
                 tell(&format!(
-                    "{topic}: too many replicas move to name each, so {name}=*; if this is interrupted and that stays, \
-                     unset it once they have arrived"
+                    "{topic}: too many replicas move to list them, so the command sets {name}=*; \
+                     if it is interrupted, unset that value after the reassignment"
                 ));
             }
             config::set(name, &value)
