@@ -13,14 +13,43 @@ use std::process::ExitCode;
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 const INITIAL_USERS: &str = "weir.initial.scram.users";
 
+/// The flags that `-h` lists, each with an example value and a summary. They fit on one screen.
+const COMMON: [(&str, &str, &str); 10] = [
+    ("log.dirs", "/data", "Directories that store the data"),
+    ("listeners", "HOST:9092", "Addresses to listen on"),
+    ("advertised.listeners", "HOST:9092", "Addresses that clients connect to"),
+    ("node.id", "1", "Unique ID of this node"),
+    ("process.roles", "broker,controller", "Roles in a cluster; omit for standalone"),
+    (SERVERS, "HOST:9093", "Addresses of the controllers"),
+    ("num.partitions", "6", "Default partition count of new topics"),
+    ("default.replication.factor", "3", "Default replication factor of new topics"),
+    ("min.insync.replicas", "2", "Minimum ISR size for acks=all"),
+    ("weir.metrics.listen", "HOST:9404", "Address of the Prometheus endpoint"),
+];
+
+fn common_settings() -> String {
+    let rows = COMMON.map(|(name, example, summary)| {
+        debug_assert!(is_known(name), "{name}");
+        format!("      --{:<47}{summary}\n", format!("{name} {example}"))
+    });
+    format!(
+        "Common settings, with example values:\n{}\nRun `weir serve --help` for all settings.",
+        rows.concat()
+    )
+}
+
 pub(crate) fn command() -> Command {
     let option = |name: &'static str, value: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_name(value).help(help)
     };
     let options = [
         option("config", "FILE", "Kafka's server.properties, or TOML with the same names"),
-        option("override", "NAME=VALUE", "Set any setting; wins over flags and the file")
-            .action(ArgAction::Append),
+        option(
+            "override",
+            "NAME=VALUE",
+            "Set any setting; takes precedence over flags and the file",
+        )
+        .action(ArgAction::Append),
         option("join", "HOST:PORT[,...]", "Join the cluster of these controllers; needs --node.id")
             .conflicts_with(SERVERS),
         option(
@@ -42,8 +71,15 @@ pub(crate) fn command() -> Command {
             .allow_negative_numbers(true)
             .allow_hyphen_values(matches!(setting.kind, Kind::Secret(_)))
             .help(help)
+            .help_heading(setting.heading)
+            .hide_short_help(true)
     });
-    Command::new("serve").about("Run a broker").args(options).args(settings)
+    Command::new("serve")
+        .about("Run a broker")
+        .args(options)
+        .args(settings)
+        .after_help(common_settings())
+        .after_long_help("Every setting can also be given in the --config file or with --override.")
 }
 
 /// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as overrides.

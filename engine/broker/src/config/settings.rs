@@ -7,22 +7,24 @@ use model::limits::{PARTITIONS_PER_TOPIC_MAX, SEGMENT_BYTES_MIN};
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 const MAX: i64 = i64::MAX;
 
-/// One setting.
+/// The declaration of one broker setting. Its default must be a valid value of its kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
+    /// The section of `--help` and of the reference. Settings with one heading are adjacent.
+    pub heading: &'static str,
     /// Kafka's name where Kafka has one: the TOML key and the long flag.
     pub name: &'static str,
     /// A second, shorter flag.
     pub alias: Option<&'static str>,
-    /// What it is unless set.
+    /// The default value.
     pub default: &'static str,
-    /// What values it takes.
+    /// The type and range of valid values.
     pub kind: Kind,
-    /// What it does.
+    /// The description for operators.
     pub about: &'static str,
 }
 
-/// What values a setting takes. The text is what `--help` calls them.
+/// The type of a setting's values. The string is the value's placeholder in `--help`.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// A whole number in this range, of 32 bits in Kafka.
@@ -31,11 +33,11 @@ pub enum Kind {
     Long(&'static str, i64, i64),
     /// true or false.
     Flag,
-    /// Text; what it must be is checked by whoever reads it.
+    /// Text that is validated where the setting is used.
     Text(&'static str),
-    /// The same, and nobody is told.
+    /// Sensitive text, which is never logged or returned to clients.
     Secret(&'static str),
-    /// What the topic setting takes that comes from it unless set.
+    /// The default of a topic setting, whose type it shares.
     OfTopics(&'static str),
 }
 
@@ -57,380 +59,475 @@ impl Kind {
 macro_rules! settings {
     (@alias) => { None };
     (@alias $alias:literal) => { Some($alias) };
-    ($($name:literal $(/ $alias:literal)? = $default:expr, $kind:expr, $about:literal;)*) => {
+    ($(
+        [$heading:literal]
+        $($name:literal $(/ $alias:literal)? = $default:expr, $kind:expr, $about:literal;)*
+    )*) => {
         /// The settings, in the order of `--help`.
-        pub const SETTINGS: &[Setting] = &[$(Setting {
+        pub const SETTINGS: &[Setting] = &[$($(Setting {
+            heading: $heading,
             name: $name,
             alias: settings!(@alias $($alias)?),
             default: $default,
             kind: $kind,
             about: $about,
-        },)*];
+        },)*)*];
     };
 }
 
 settings! {
-    "log.dirs" / "data-dir" = "weir-data", Text("DIR[,DIR]"),
-    "Directories that hold the data; made if absent; partitions are spread over them";
-    "listeners" / "listen" = "127.0.0.1:9092", Text("[NAME://]HOST:PORT[,...]"),
-    "Addresses to listen on, PLAINTEXT unless they have a name; no host: all addresses; port 0 picks a \
-     free one";
-    "advertised.listeners" = "", Text("[NAME://]HOST:PORT[,...]"),
-    "What the clients of each listener are told to connect to; those not named here: what they listen on";
-    "listener.security.protocol.map" = "PLAINTEXT:PLAINTEXT", Text("NAME:PROTOCOL[,...]"),
-    "What each listener with a name of its own speaks: INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL; there are PLAINTEXT, \
-     SSL, SASL_PLAINTEXT and SASL_SSL";
-    "config.providers" = "", Text("NAME[,...]"),
-    "Config providers that resolve placeholders such as ${env:NAME}; each needs config.providers.NAME.class";
-    "ssl.keystore.location" = "", Text("FILE"),
-    "Certificate and key of this node, JKS, PKCS12 or PEM, for listeners with TLS. This and the other ssl. and sasl. settings \
-     hold for one listener alone as listener.name.NAME.ssl.keystore.location";
-    "ssl.keystore.password" = "", Secret("PASSWORD"),
-    "What opens it";
-    "ssl.key.password" = "", Secret("PASSWORD"),
-    "What opens the key in it, if that is something else";
-    "ssl.keystore.certificate.chain" = "", Secret("PEM"),
-    "The certificate itself, in place of a file";
-    "ssl.keystore.key" = "", Secret("PEM"),
-    "The key itself, in place of a file";
-    "ssl.truststore.location" = "", Text("FILE"),
-    "Whose certificates count, JKS, PKCS12 or PEM: of clients, and of the other nodes of a cluster";
-    "ssl.truststore.password" = "", Secret("PASSWORD"),
-    "What opens it";
-    "ssl.truststore.certificates" = "", Secret("PEM"),
-    "These certificates themselves, in place of a file";
-    "ssl.client.auth" = "none", Text("none|requested|required"),
-    "Whether clients show a certificate, which then says who they are";
-    "ssl.principal.mapping.rules" = "DEFAULT", Text("RULE[,...]"),
-    "What the owner of a certificate is called: RULE:^CN=(.*?),.*$/$1/ takes the name, DEFAULT all there is";
-    "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Text("VERSION[,...]"),
-    "Versions of TLS that are spoken";
-    "ssl.protocol" = "TLSv1.3", Text("VERSION"),
-    "The highest TLS version of connections to other nodes";
-    "ssl.cipher.suites" = "", Text("SUITE[,...]"),
-    "The allowed cipher suites; empty allows every supported suite";
-    "ssl.keystore.type" = "JKS", Text("JKS|PKCS12|PEM"),
-    "Format of the keystore; the broker detects these three by content";
-    "ssl.truststore.type" = "JKS", Text("JKS|PKCS12|PEM"),
-    "Format of the truststore; the broker detects these three by content";
-    "ssl.endpoint.identification.algorithm" = "https", Text("https|"),
-    "Whether the certificates of other nodes must name their hosts; empty: not";
-    "sasl.enabled.mechanisms" = "", Text("NAME[,...]"),
-    "How clients of listeners with SASL may log in: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
-    "sasl.jaas.config" = "", Secret("LINE"),
-    "The users of PLAIN (user_alice=\"PASSWORD\"), and how this node logs in at others (username=... password=...); \
-     usually as listener.name.NAME.plain.sasl.jaas.config";
-    "java.security.auth.login.config" = "", Text("FILE"),
-    "JAAS file for listeners without sasl.jaas.config; the default is the -D option of this name in KAFKA_OPTS";
-    "sasl.server.max.receive.size" = "524288", Int("BYTES", 1, INT_MAX),
-    "The largest request that a client may send before it has authenticated";
-    "weir.initial.scram.users" = "", Secret("USER[,...]"),
-    "SCRAM users that a new cluster creates once, each as SCRAM-SHA-512=[name=NAME,password=SECRET]";
-    "sasl.mechanism.inter.broker.protocol" = "", Text("NAME"),
-    "How brokers of a cluster log in at each other, if their listener has SASL";
-    "sasl.mechanism.controller.protocol" = "", Text("NAME"),
-    "How nodes of a cluster log in at its controllers, if those have SASL";
-    "connections.max.reauth.ms" = "0", Long("MS", 0, MAX),
-    "A login holds for so long, then its connection must log in again; 0: as long as the connection";
-    "connection.failed.authentication.delay.ms" = "100", Int("MS", 0, 10_000),
-    "Who gives a wrong password hears of it after so long";
-    "authorizer.class.name" = "", Text("CLASS"),
-    "StandardAuthorizer, or Kafka's full name of it: clients may only do what ACLs allow; empty: everything";
-    "super.users" = "", Text("User:NAME[;...]"),
-    "Who may do everything, whatever ACLs say; the nodes of a cluster must be among them";
-    "allow.everyone.if.no.acl.found" = "false", Flag,
-    "Whether everybody may do everything with what no ACL speaks of";
-    "weir.metrics.listen" = "", Text("HOST:PORT"),
-    "Address that answers GET /metrics, for Prometheus; empty: none";
+    ["Node"]
     "node.id" = "1", Int("N", 0, INT_MAX),
-    "This broker's id";
-    "num.partitions" = "1", Int("N", 1, PARTITIONS_PER_TOPIC_MAX as i64),
-    "Partitions of a topic that is created without saying how many";
-    "auto.create.topics.enable" = "true", Flag,
-    "Create a topic when a client asks for its metadata";
-    "delete.topic.enable" = "true", Flag,
-    "Whether clients may delete topics";
-    "max.request.partition.size.limit" = "2000", Int("N", 1, INT_MAX),
-    "The maximum number of partitions in a DescribeTopicPartitions response";
-    "message.max.bytes" = "1048588", Int("BYTES", 0, INT_MAX),
-    "Largest record batch, header included; topics may set max.message.bytes";
-    "log.segment.bytes" = "1073741824", Int("BYTES", SEGMENT_BYTES_MIN as i64, INT_MAX),
-    "A log file is closed before it grows beyond this, or beyond 1 GiB; topics may set segment.bytes";
-    "log.roll.ms" = "604800000", OfTopics("MS"),
-    "A log file is closed once it is this old; topics may set segment.ms";
-    "log.retention.ms" = "604800000", OfTopics("MS"),
-    "Records older than this are deleted, -1: never; topics may set retention.ms";
-    "log.retention.bytes" = "-1", OfTopics("BYTES"),
-    "A partition larger than this loses its oldest log file, -1: never; topics may set retention.bytes";
-    "log.retention.check.interval.ms" = "300000", Long("MS", 1, MAX),
-    "How often to look for records to delete";
-    "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
-    "How fast partitions are copied that move between log.dirs";
-    "log.flush.interval.messages" = "9223372036854775807", OfTopics("N"),
-    "Records are synced once this many are not, whatever acks; topics may set flush.messages";
-    "log.flush.interval.ms" = "9223372036854775807", OfTopics("MS"),
-    "Records are synced after this long at most, whatever acks; topics may set flush.ms";
-    "weir.durability" = "acks", OfTopics("LEVEL"),
-    "What is answered when: acks (0 and 1: os, all: disk), or for all of them memory, os (survives kill \
-     -9) or disk (survives a power cut); topics may set weir.durability";
-    "weir.journal.bytes" = "100663296", Long("BYTES", 0, 1 << 32),
-    "Space per shard and directory that makes small writes of many partitions durable at once; bounds \
-     what a start after a crash reads; 0: every partition syncs alone. The default is reduced so that all \
-     journals take at most a tenth of a volume and an eighth of the memory limit";
-    "log.cleanup.policy" = "delete", OfTopics("POLICY"),
-    "What happens to old records: delete, compact or both; topics may set cleanup.policy";
-    "log.cleaner.enable" = "true", Flag,
-    "Whether the broker compacts topics, including its internal topics";
-    "log.cleaner.backoff.ms" = "15000", Long("MS", 1, MAX),
-    "How often to look for logs to compact";
-    "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
-    "Memory per shard for the keys of the log that is being compacted, 32 bytes each; if they do not fit, \
-     it takes more passes. The default is reduced to fit the memory limit";
-    "log.cleaner.delete.retention.ms" = "86400000", OfTopics("MS"),
-    "How long compaction keeps tombstones; topics may set delete.retention.ms";
-    "log.cleaner.max.compaction.lag.ms" = "9223372036854775807", OfTopics("MS"),
-    "Replaced records are compacted away after about this long; topics may set max.compaction.lag.ms";
-    "log.cleaner.min.cleanable.ratio" = "0.5", OfTopics("RATIO"),
-    "A log is compacted once this part of it was not yet; topics may set min.cleanable.dirty.ratio";
-    "log.cleaner.min.compaction.lag.ms" = "0", OfTopics("MS"),
-    "Younger records are not compacted; topics may set min.compaction.lag.ms";
-    "log.message.timestamp.after.max.ms" = "3600000", OfTopics("MS"),
-    "Records further ahead of the clock are refused; topics may set message.timestamp.after.max.ms";
-    "log.message.timestamp.before.max.ms" = "9223372036854775807", OfTopics("MS"),
-    "Records further behind the clock are refused; topics may set message.timestamp.before.max.ms";
-    "compression.type" = "producer", OfTopics("CODEC"),
-    "Codec that batches are kept in: producer (as sent), uncompressed, gzip, snappy, lz4 or zstd; topics \
-     may set compression.type";
-    "log.message.timestamp.type" = "CreateTime", OfTopics("TYPE"),
-    "CreateTime or LogAppendTime; topics may set message.timestamp.type";
-    "min.insync.replicas" = "1", OfTopics("N"),
-    "Replicas that must be in sync for acks=all; topics may set min.insync.replicas";
-    "unclean.leader.election.enable" = "false", OfTopics("BOOL"),
-    "Whether a replica outside the ISR may become leader as a last resort, which can lose records; set on controllers";
-    "offsets.topic.num.partitions" = "50", Int("N", 1, 10_000),
-    "Partitions of __consumer_offsets when it is made; groups are spread over them";
-    "offsets.topic.replication.factor" = "3", Int("N", 1, 32_767),
-    "Copies of __consumer_offsets when a member of a cluster has it made: groups wait until there are so many brokers";
-    "offsets.retention.minutes" = "10080", Int("MINUTES", 1, INT_MAX),
-    "Offsets of a group without members are forgotten after this long";
-    "offsets.retention.check.interval.ms" = "600000", Long("MS", 1, MAX),
-    "How often to look for offsets to forget";
-    "offset.metadata.max.bytes" = "4096", Int("BYTES", 0, INT_MAX),
-    "Largest note that a consumer may keep with an offset";
-    "group.coordinator.rebalance.protocols" = "classic,consumer,streams", Text("NAME[,...]"),
-    "The enabled group protocols; classic and share groups are always enabled";
-    "group.initial.rebalance.delay.ms" = "3000", Int("MS", 0, INT_MAX),
-    "How long the first rebalance of an empty group waits for more members";
-    "group.min.session.timeout.ms" = "6000", Int("MS", 1, INT_MAX),
-    "Shortest session that a group member may ask for";
-    "group.max.session.timeout.ms" = "1800000", Int("MS", 1, INT_MAX),
-    "Longest session that a group member may ask for";
-    "group.max.size" = "2147483647", Int("N", 1, INT_MAX),
-    "The most members that a group may have";
-    "group.consumer.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
-    "A member of the consumer protocol (KIP-848) that is silent for so long is out of its group";
-    "group.consumer.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
-    "How often members of the consumer protocol are told to come";
-    "group.consumer.max.size" = "2147483647", Int("N", 1, INT_MAX),
-    "The most members that a group of the consumer protocol may have";
-    "group.consumer.assignors" = "uniform,range", Text("NAME[,...]"),
-    "Ways to assign that members of the consumer protocol may ask for; the first is used where nobody asks";
-    "group.consumer.migration.policy" = "bidirectional", Text("POLICY"),
-    "Whether groups with members may change between the protocols: bidirectional, upgrade (to consumer), \
-     downgrade (to classic) or disabled";
-    "group.share.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
-    "A member of a share group (KIP-932) that is silent for so long is out of it; groups may set share.session.timeout.ms";
-    "group.share.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
-    "How often members of a share group are told to come; groups may set share.heartbeat.interval.ms";
-    "group.share.max.size" = "200", Int("N", 1, 1000),
-    "The most members that a share group may have";
-    "group.share.delivery.count.limit" = "5", Int("N", 2, INT_MAX),
-    "How often a record is given to a member of a share group before it is given up; groups may set \
-     share.delivery.count.limit";
-    "group.share.record.lock.duration.ms" = "30000", Int("MS", 1000, INT_MAX),
-    "How long a member of a share group has for records before others get them; groups may set \
-     share.record.lock.duration.ms";
-    "group.share.partition.max.record.locks" = "2000", Int("N", 100, INT_MAX),
-    "Records of a partition that a share group may have in work at a time, from the first that is not done on; groups \
-     may set share.partition.max.record.locks";
-    "group.share.max.share.sessions" = "2000", Int("N", 1, 1_000_000),
-    "Members of share groups that may fetch at a time, over all shards";
-    "group.streams.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
-    "A member of a streams group (KIP-1071) that is silent for so long is out of it; groups may set \
-     streams.session.timeout.ms";
-    "group.streams.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
-    "How often members of a streams group are told to come; groups may set streams.heartbeat.interval.ms";
-    "group.streams.max.size" = "2147483647", Int("N", 1, INT_MAX),
-    "The most members that a streams group may have";
-    "group.streams.initial.rebalance.delay.ms" = "3000", Int("MS", 0, INT_MAX),
-    "How long the first member of a streams group waits for others before it gets tasks; groups may set \
-     streams.initial.rebalance.delay.ms";
-    "group.streams.num.standby.replicas" = "0", Int("N", 0, 100),
-    "Standbys of each task with state in a streams group; groups may set streams.num.standby.replicas";
-    "group.streams.num.warmup.replicas" = "2", Int("N", 0, 1000),
-    "Tasks of a streams group that may be on their way to another member at a time, with a copy of their state going \
-     ahead; groups may set streams.num.warmup.replicas";
-    "group.streams.acceptable.recovery.lag" = "10000", Long("RECORDS", 0, MAX),
-    "A copy of a task's state that lacks no more records may take over; groups may set streams.acceptable.recovery.lag";
-    "group.streams.task.offset.interval.ms" = "60000", Int("MS", 1, INT_MAX),
-    "How often members of a streams group tell how far their copies are; groups may set \
-     streams.task.offset.interval.ms";
-    "errors.deadletterqueue.topic.name.prefix" = "dlq.", Text("PREFIX"),
-    "Names of dead letter queues of share groups (KIP-1191) begin so; groups have one with \
-     errors.deadletterqueue.topic.name";
-    "errors.deadletterqueue.auto.create.topics.enable" = "false", Flag,
-    "Create the topic of a dead letter queue when its first record comes";
-    "share.coordinator.state.topic.num.partitions" = "50", Int("N", 1, 10_000),
-    "Partitions of __share_group_state when it is made; what share groups have done is spread over them";
-    "share.coordinator.state.topic.replication.factor" = "3", Int("N", 1, 32_767),
-    "As offsets.topic.replication.factor, of __share_group_state";
-    "share.coordinator.state.topic.min.isr" = "2", Int("N", 1, 32_767),
-    "min.insync.replicas of __share_group_state when a member of a cluster has it made";
-    "share.coordinator.state.topic.prune.interval.ms" = "300000", Int("MS", 1, INT_MAX),
-    "Where __share_group_state is not compacted, as in a cluster, what is not needed of it is deleted so often";
-    "weir.groups.per.partition.max" = "10000", Int("N", 1, INT_MAX),
-    "The most groups in one partition of __consumer_offsets; further ones are refused";
-    "transaction.state.log.num.partitions" = "50", Int("N", 1, 10_000),
-    "Partitions of __transaction_state when it is made; transactional ids are spread over them";
-    "transaction.state.log.replication.factor" = "3", Int("N", 1, 32_767),
-    "As offsets.topic.replication.factor, of __transaction_state";
-    "transaction.state.log.min.isr" = "2", Int("N", 1, 32_767),
-    "min.insync.replicas of __transaction_state when a member of a cluster has it made";
-    "transaction.max.timeout.ms" = "900000", Int("MS", 1, INT_MAX),
-    "Longest transaction timeout that a producer may ask for";
-    "transactional.id.expiration.ms" = "604800000", Int("MS", 1, MAX),
-    "A transactional id that was not used for this long is forgotten";
-    "weir.transactional.ids.per.partition.max" = "10000", Int("N", 1, INT_MAX),
-    "The most transactional ids in one partition of __transaction_state; further ones are refused";
-    "producer.id.expiration.ms" = "86400000", Int("MS", 1, MAX),
-    "The last batches of a producer that has not written for this long are forgotten";
-    "max.incremental.fetch.session.cache.slots" = "1000", Int("N", 0, 1_000_000),
-    "Fetch sessions kept, over all shards; the oldest unused one makes room";
-    "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
-    "The maximum size of a fetch response; a larger first batch is still returned";
-    "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
-    "A consumer that keeps up with busy partitions is answered once in so long, with all that came: less CPU, and \
-     records reach it at most so much later; 0: each batch at once";
-    "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, INT_MAX),
-    "A connection that announces a larger request is closed. The default is reduced to an eighth of \
-     the memory limit";
-    "max.connections" = "2147483647", Int("N", 1, INT_MAX),
-    "Connections at a time, over all shards, and never more than half of the limit of open files; others \
-     wait until one is closed";
-    "max.connections.per.ip" = "2147483647", Int("N", 0, INT_MAX),
-    "Connections at a time from one address; more are closed at once";
-    "max.connections.per.ip.overrides" = "", Text("HOST:N[,...]"),
-    "Connection limits that replace max.connections.per.ip for individual addresses";
-    "max.connection.creation.rate" = "2147483647", Int("N", 1, INT_MAX),
-    "New connections a second, over all shards; those of one second may come at once, others wait";
-    "connections.max.idle.ms" = "600000", Long("MS", i64::MIN, MAX),
-    "A connection on which nothing comes for this long, and nothing is being answered, is closed; -1: never";
-    "queued.max.request.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
-    "Requests being worked off at a time, over all shards; as much again for those of more than 1 MiB \
-     while they are received, and for fetches that wait for records. Others wait in their connections, \
-     and a fetch half a second at most. The default is reduced to 1/16 of the memory limit";
-    "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
-    "Answers to fetches that clients have not taken yet, over all shards; as it is used up, fetches are \
-     answered with less at a time. As much again for all other answers: beyond it large ones wait, and \
-     connections that do not read theirs are closed. The default is reduced to 1/16 of the memory limit";
-    "weir.clamp.replication.factor" = "false", Flag,
-    "A topic asked for with more replicas than there are brokers gets as many as there are, instead of \
-     being refused: for programs written for a larger cluster";
-    "weir.record.validation" = "uncompressed", OfTopics("BATCHES"),
-    "Which batches are looked at record by record before they are stored: uncompressed (and what must be \
-     decompressed anyway: compacted topics, another compression.type), or all, which costs the \
-     decompression; topics may set weir.record.validation";
+    "ID of this node, which must be unique in its cluster.";
     "process.roles" = "", Text("ROLE[,ROLE]"),
-    "broker: a member of a cluster; controller: one of those that decide for it; both: broker,controller; empty: a node \
-     of its own";
+    "Roles of this node in a KRaft cluster: broker, controller or broker,controller. If empty, \
+     the node is a standalone broker.";
     "weir.standalone" = "false", Flag,
-    "Run as a standalone broker with one replica of each partition, even if other settings describe a cluster";
-    "controller.quorum.voters" = "", Text("ID@HOST:PORT[,...]"),
-    "The controllers of the cluster, by their node.id; or controller.quorum.bootstrap.servers, and they find out";
-    "controller.quorum.bootstrap.servers" = "", Text("HOST:PORT[,...]"),
-    "Where the controllers of the cluster are; a new cluster begins once all of them are there";
-    "controller.listener.names" = "CONTROLLER", Text("NAME"),
-    "Which of listeners is for controllers, if this is one";
-    "controller.quorum.election.timeout.ms" = "1000", Int("MS", 10, INT_MAX),
-    "An election of controllers without end by then begins anew";
-    "controller.quorum.fetch.timeout.ms" = "2000", Int("MS", 20, INT_MAX),
-    "An active controller that is silent for so long is replaced";
-    "controller.quorum.auto.join.enable" = "false", Flag,
-    "Whether a controller that comes to a cluster gets a vote by itself; or weir cluster add-controller gives it one";
-    "broker.session.timeout.ms" = "9000", Int("MS", 10, INT_MAX),
-    "A broker that is silent for so long leads nothing any more; the same on controllers and brokers";
-    "default.replication.factor" = "1", Int("N", 1, i16::MAX as i64),
-    "Copies of a topic that is created without saying how many; set on controllers, or on a broker for topics \
-     that it has made because a client uses them";
-    "auto.leader.rebalance.enable" = "true", Flag,
-    "Whether leadership goes back to the first replicas by itself; set on controllers";
-    "leader.imbalance.check.interval.seconds" = "300", Long("S", 1, 1 << 40),
-    "How often it does";
-    "metadata.log.dir" = "", Text("DIR"),
-    "Where a controller keeps its log; empty: the one of log.dirs that has it, or else the first";
-    "metadata.log.max.record.bytes.between.snapshots" = "20971520", Long("BYTES", 4096, 1 << 40),
-    "A controller's log that has grown by so much is written anew, shorter";
-    "inter.broker.listener.name" = "", Text("NAME"),
-    "The listener by which the brokers of the cluster reach each other, the same name on all of them; empty: the \
-     first of listeners";
-    "security.inter.broker.protocol" = "PLAINTEXT", Text("PROTOCOL"),
-    "Or the first listener that speaks this, if it is set";
+    "Whether to run as a standalone broker with one replica of each partition, even if other \
+     settings describe a cluster.";
+    "log.dirs" / "data-dir" = "weir-data", Text("DIR[,DIR]"),
+    "Log directories, over which the broker spreads its partitions. Missing directories are \
+     created.";
     "broker.rack" = "", Text("RACK"),
-    "Where this broker stands, so that the copies of a partition are spread over racks";
-    "replica.selector.class" = "", Text("CLASS"),
-    "RackAwareReplicaSelector, or Kafka's full name of it: consumers that say where they are (client.rack) are sent \
-     to a replica there (KIP-392); empty: they read from leaders";
-    "broker.heartbeat.interval.ms" = "2000", Int("MS", 1, INT_MAX),
-    "How often the controller is told that this broker lives";
-    "replica.lag.time.max.ms" = "30000", Long("MS", 1, MAX),
-    "A follower that has not had all for so long is not in sync any more";
-    "replica.fetch.max.bytes" = "1048576", Int("BYTES", 0, INT_MAX),
-    "The number of bytes that a follower fetches per partition; a larger first batch is still returned";
-    "replica.fetch.response.max.bytes" = "10485760", Int("BYTES", 0, INT_MAX),
-    "The number of bytes that a follower fetches per request; a larger first batch is still returned";
-    "replica.fetch.min.bytes" = "1", Int("BYTES", 0, INT_MAX),
-    "The number of bytes for which a follower's fetch waits";
-    "replica.fetch.wait.max.ms" = "500", Int("MS", 1, 2500),
-    "The longest wait of a follower's fetch; unless this is set, an idle follower waits up to 2500 ms";
-    "controlled.shutdown.enable" = "true", Flag,
-    "Whether the broker moves leadership to other replicas before it stops";
-    "weir.replica.mode" = "member", Text("member|shadow"),
-    "shadow: this broker stays fenced; it copies the partitions that it is given, and is never in sync or elected";
-    "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
-    "A follower or leader that holds up acks=all for so long, while enough others keep up, is not in sync for a while; 0: never";
-    "replica.high.watermark.checkpoint.interval.ms" = "5000", Long("MS", 1, MAX),
-    "How often it is noted which records are committed, so that they can be read at once after a start";
-    "weir.shadow.of" = "", Text("HOST:PORT[,...]"),
-    "Copy all topics of this cluster, as they are, and take no writes: a live backup, or the first step of a move; \
-     empty: an ordinary broker";
-    "weir.shadow.command.config" = "", Text("FILE"),
-    "Kafka's client properties for that cluster (TLS, SASL)";
-    "weir.shadow.controllers" = "", Text("HOST:PORT[,...]"),
-    "Controllers of the source cluster, from whose metadata log the shadow copies SCRAM users";
-    "weir.shadow.controller.command.config" = "", Text("FILE"),
-    "Client properties for those controllers; the default is weir.shadow.command.config";
-    "weir.shards" / "shards" = "0", Int("N", 0, 256),
-    "Number of threads that serve requests. 0 means one per CPU, but no more than the container's CPU \
-     quota and no more than one per 64 MiB of the memory limit";
-    "weir.io" = "auto", Text("auto|uring|epoll"),
-    "I/O back end. auto uses io_uring and falls back to epoll where io_uring is denied; durability is \
-     the same on both";
-    "weir.pin.threads" = "auto", Text("auto|true|false"),
-    "Whether each shard is pinned to one CPU. auto pins only if there is one shard per allowed CPU, no \
-     lower CPU quota, and, in a container, a cpuset of its own";
-    "weir.shards.as.brokers" = "false", Flag,
-    "Tell clients of each shard as a broker of its own, at the listener's port plus the shard's number: they \
-     ask the core that has the partition, and nothing crosses between cores. These ports must be free, and \
-     open to clients";
+    "Rack of this broker. The controller spreads each partition's replicas across racks.";
+    "config.providers" = "", Text("NAME[,...]"),
+    "Config providers that resolve placeholders such as ${env:NAME}; each needs \
+     config.providers.NAME.class.";
+    "weir.metrics.listen" = "", Text("HOST:PORT"),
+    "Address of the Prometheus endpoints /metrics and /metrics/groups. If empty, they are \
+     disabled.";
+
+    ["Listeners"]
+    "listeners" / "listen" = "127.0.0.1:9092", Text("[NAME://]HOST:PORT[,...]"),
+    "Addresses to listen on. An unnamed listener uses PLAINTEXT, an empty host binds all \
+     interfaces, and port 0 picks a free port.";
+    "advertised.listeners" = "", Text("[NAME://]HOST:PORT[,...]"),
+    "Addresses that clients use to reach each listener. A listener that is not listed advertises \
+     its own address.";
+    "listener.security.protocol.map" = "PLAINTEXT:PLAINTEXT", Text("NAME:PROTOCOL[,...]"),
+    "Security protocol (PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL) of each named listener, such \
+     as INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL.";
+    "inter.broker.listener.name" = "", Text("NAME"),
+    "Listener for traffic between brokers, which must have the same name on all brokers. If \
+     empty, the first listener is used.";
+    "security.inter.broker.protocol" = "PLAINTEXT", Text("PROTOCOL"),
+    "If set, brokers communicate through the first listener with this security protocol. This is \
+     an alternative to inter.broker.listener.name.";
+    "controller.listener.names" = "CONTROLLER", Text("NAME"),
+    "Name of the listener that controllers use.";
+
+    ["TLS"]
+    "ssl.keystore.location" = "", Text("FILE"),
+    "Keystore file (JKS, PKCS12 or PEM) with this node's certificate and private key. To apply a \
+     TLS or SASL setting to one listener, prefix it as in \
+     listener.name.NAME.ssl.keystore.location.";
+    "ssl.keystore.type" = "JKS", Text("JKS|PKCS12|PEM"),
+    "Format of the keystore; the broker detects these three by content.";
+    "ssl.keystore.password" = "", Secret("PASSWORD"),
+    "Password of the keystore file.";
+    "ssl.key.password" = "", Secret("PASSWORD"),
+    "Password of the private key, if it differs from the keystore password.";
+    "ssl.keystore.certificate.chain" = "", Secret("PEM"),
+    "Certificate chain in PEM format, as an alternative to a keystore file.";
+    "ssl.keystore.key" = "", Secret("PEM"),
+    "Private key in PEM format, as an alternative to a keystore file.";
+    "ssl.truststore.location" = "", Text("FILE"),
+    "Truststore file (JKS, PKCS12 or PEM) for verifying the certificates of clients and other \
+     nodes.";
+    "ssl.truststore.type" = "JKS", Text("JKS|PKCS12|PEM"),
+    "Format of the truststore; the broker detects these three by content.";
+    "ssl.truststore.password" = "", Secret("PASSWORD"),
+    "Password of the truststore file.";
+    "ssl.truststore.certificates" = "", Secret("PEM"),
+    "Trusted certificates in PEM format, as an alternative to a truststore file.";
+    "ssl.client.auth" = "none", Text("none|requested|required"),
+    "Whether clients authenticate with a certificate (mutual TLS).";
+    "ssl.principal.mapping.rules" = "DEFAULT", Text("RULE[,...]"),
+    "Rules that map a certificate's distinguished name to a principal. RULE:^CN=(.*?),.*$/$1/ \
+     selects the common name, and DEFAULT keeps the full name.";
+    "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Text("VERSION[,...]"),
+    "The enabled TLS versions.";
+    "ssl.protocol" = "TLSv1.3", Text("VERSION"),
+    "The highest TLS version of connections to other nodes.";
+    "ssl.cipher.suites" = "", Text("SUITE[,...]"),
+    "The allowed cipher suites; empty allows every supported suite.";
+    "ssl.endpoint.identification.algorithm" = "https", Text("https|"),
+    "Host name verification for the certificates of other nodes. An empty value disables it.";
+
+    ["Authentication"]
+    "sasl.enabled.mechanisms" = "", Text("NAME[,...]"),
+    "SASL mechanisms with which clients may authenticate: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.";
+    "sasl.jaas.config" = "", Secret("LINE"),
+    "JAAS entry with the PLAIN users (user_alice=\"PASSWORD\") and this node's credentials for \
+     other nodes (username and password). It is usually set as \
+     listener.name.NAME.plain.sasl.jaas.config.";
+    "java.security.auth.login.config" = "", Text("FILE"),
+    "JAAS file for listeners without sasl.jaas.config; the default is the -D option of this name \
+     in KAFKA_OPTS.";
+    "sasl.server.max.receive.size" = "524288", Int("BYTES", 1, INT_MAX),
+    "The largest request that a client may send before it has authenticated.";
+    "weir.initial.scram.users" = "", Secret("USER[,...]"),
+    "SCRAM users that a new cluster creates once, each as \
+     SCRAM-SHA-512=[name=NAME,password=SECRET].";
+    "sasl.mechanism.inter.broker.protocol" = "", Text("NAME"),
+    "SASL mechanism for connections between brokers.";
+    "sasl.mechanism.controller.protocol" = "", Text("NAME"),
+    "SASL mechanism for connections to controllers.";
+    "connections.max.reauth.ms" = "0", Long("MS", 0, MAX),
+    "Time after which a SASL connection must reauthenticate. 0 disables reauthentication.";
+    "connection.failed.authentication.delay.ms" = "100", Int("MS", 0, 10_000),
+    "Delay before the broker responds to a failed authentication.";
+
+    ["Authorization"]
+    "authorizer.class.name" = "", Text("CLASS"),
+    "Set to StandardAuthorizer (or Kafka's full class name) to deny every operation that no ACL \
+     allows. If empty, all operations are allowed.";
+    "super.users" = "", Text("User:NAME[;...]"),
+    "Principals that bypass ACLs. The list must include the principals of the cluster's nodes.";
+    "allow.everyone.if.no.acl.found" = "false", Flag,
+    "Whether all principals may access a resource that has no ACLs.";
+
+    ["Topics"]
+    "num.partitions" = "1", Int("N", 1, PARTITIONS_PER_TOPIC_MAX as i64),
+    "Default number of partitions for a new topic.";
+    "default.replication.factor" = "1", Int("N", 1, i16::MAX as i64),
+    "Default replication factor for a new topic. Set it on the controllers; a broker's value \
+     applies to the topics that it creates automatically.";
+    "weir.clamp.replication.factor" = "false", Flag,
+    "Whether a replication factor above the number of brokers is reduced to that number instead \
+     of rejected. This suits applications written for a larger cluster. In a cluster, set it on \
+     the controllers.";
+    "auto.create.topics.enable" = "true", Flag,
+    "Whether a metadata request for an unknown topic creates the topic.";
+    "delete.topic.enable" = "true", Flag,
+    "Whether clients may delete topics.";
+    "message.max.bytes" = "1048588", Int("BYTES", 0, INT_MAX),
+    "Maximum size of a record batch, including its header. A topic can override it with \
+     max.message.bytes.";
+    "compression.type" = "producer", OfTopics("CODEC"),
+    "Codec of stored batches: producer (as sent), uncompressed, gzip, snappy, lz4 or zstd. A \
+     topic can override it with compression.type.";
+    "log.message.timestamp.type" = "CreateTime", OfTopics("TYPE"),
+    "Source of record timestamps: CreateTime or LogAppendTime. A topic can override it with \
+     message.timestamp.type.";
+    "log.message.timestamp.after.max.ms" = "3600000", OfTopics("MS"),
+    "The broker rejects records with a timestamp more than this far ahead of its clock. A topic \
+     can override it with message.timestamp.after.max.ms.";
+    "log.message.timestamp.before.max.ms" = "9223372036854775807", OfTopics("MS"),
+    "The broker rejects records with a timestamp more than this far behind its clock. A topic can \
+     override it with message.timestamp.before.max.ms.";
+    "weir.record.validation" = "uncompressed", OfTopics("BATCHES"),
+    "Which batches the broker validates record by record. The value uncompressed also covers \
+     batches that are decompressed anyway, for compacted topics or recompression. The value all \
+     decompresses every batch, which costs CPU. A topic can override it with \
+     weir.record.validation.";
+
+    ["Storage and durability"]
+    "weir.durability" = "acks", OfTopics("LEVEL"),
+    "When a write is acknowledged: memory, os (survives a process crash) or disk (fsynced; \
+     survives a power failure). The value acks selects disk for acks=all and os otherwise. A \
+     topic can override it with weir.durability.";
+    "log.flush.interval.messages" = "9223372036854775807", OfTopics("N"),
+    "Number of unflushed records that triggers an fsync, regardless of acks. A topic can override \
+     it with flush.messages.";
+    "log.flush.interval.ms" = "9223372036854775807", OfTopics("MS"),
+    "Maximum time before a record is fsynced, regardless of acks. A topic can override it with \
+     flush.ms.";
+    "log.segment.bytes" = "1073741824", Int("BYTES", SEGMENT_BYTES_MIN as i64, INT_MAX),
+    "Maximum size of a log segment. Segments never exceed 1 GiB. A topic can override it with \
+     segment.bytes.";
+    "log.roll.ms" = "604800000", OfTopics("MS"),
+    "Age at which the active log segment is rolled. A topic can override it with segment.ms.";
+    "weir.journal.bytes" = "100663296", Long("BYTES", 0, 1 << 32),
+    "Size of the journal per shard and log directory. The journal makes small writes to many \
+     partitions durable with one fsync, and its size bounds crash recovery. With 0, each \
+     partition fsyncs separately. The default is reduced so that all journals take at most a \
+     tenth of a volume and an eighth of the memory limit.";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
-    "Memory per shard that holds the newest records, allocated at startup. All shards together take at \
-     most a quarter of the memory limit by default, and at most half if this is set";
+    "Memory per shard that holds the newest records, allocated at startup. All shards together \
+     take at most a quarter of the memory limit by default, and at most half if this is set.";
     "weir.tail.shared" = "auto", Text("auto|none|DIR"),
-    "Where that memory outlives the process, so that acks=1 waits for no disk and is safe from kill -9: a \
-     directory of a tmpfs; auto: /dev/shm, but not in a container, whose memory may end with it; none: acks=1 \
-     waits for the disk's write";
+    "A tmpfs directory in which the tail cache survives a process crash, so that acks=1 need not \
+     wait for the disk. The value auto uses /dev/shm except in containers. With none, acks=1 \
+     waits for the disk write.";
     "weir.direct.io" = "true", Flag,
-    "Write past the page cache (O_DIRECT) where the file system can";
+    "Whether writes bypass the page cache (O_DIRECT) where the file system supports it.";
+    "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
+    "Throttle for moving replicas between log directories.";
+
+    ["Retention and compaction"]
+    "log.cleanup.policy" = "delete", OfTopics("POLICY"),
+    "Cleanup policy for old records: delete, compact or compact,delete. A topic can override it \
+     with cleanup.policy.";
+    "log.retention.ms" = "604800000", OfTopics("MS"),
+    "Age after which records are deleted. -1 means no time limit. A topic can override it with \
+     retention.ms.";
+    "log.retention.bytes" = "-1", OfTopics("BYTES"),
+    "Partition size above which the oldest segment is deleted. -1 means no size limit. A topic \
+     can override it with retention.bytes.";
+    "log.retention.check.interval.ms" = "300000", Long("MS", 1, MAX),
+    "Interval between retention checks.";
+    "log.cleaner.enable" = "true", Flag,
+    "Whether the broker compacts topics, including its internal topics.";
+    "log.cleaner.backoff.ms" = "15000", Long("MS", 1, MAX),
+    "Interval at which the log cleaner looks for logs to compact.";
+    "log.cleaner.dedupe.buffer.size" = "33554432", Long("BYTES", 4096, 1 << 40),
+    "Log cleaner memory per shard, at 32 bytes per key. A log with more keys needs several \
+     passes. The default is reduced to fit the memory limit.";
+    "log.cleaner.delete.retention.ms" = "86400000", OfTopics("MS"),
+    "Time for which compaction retains tombstones. A topic can override it with \
+     delete.retention.ms.";
+    "log.cleaner.max.compaction.lag.ms" = "9223372036854775807", OfTopics("MS"),
+    "Approximate maximum time before a superseded record is compacted. A topic can override it \
+     with max.compaction.lag.ms.";
+    "log.cleaner.min.compaction.lag.ms" = "0", OfTopics("MS"),
+    "Minimum age of a record before it can be compacted. A topic can override it with \
+     min.compaction.lag.ms.";
+    "log.cleaner.min.cleanable.ratio" = "0.5", OfTopics("RATIO"),
+    "Fraction of a log that must be uncompacted (dirty) before the log is compacted. A topic can \
+     override it with min.cleanable.dirty.ratio.";
+
+    ["Replication"]
+    "min.insync.replicas" = "1", OfTopics("N"),
+    "Minimum ISR size at which the leader accepts acks=all writes. A topic can override it with \
+     min.insync.replicas.";
+    "unclean.leader.election.enable" = "false", OfTopics("BOOL"),
+    "Whether a replica outside the ISR may become leader as a last resort, which can lose \
+     records. Set it on the controllers.";
+    "replica.lag.time.max.ms" = "30000", Long("MS", 1, MAX),
+    "The leader removes a follower from the ISR if it has not caught up within this time.";
+    "weir.replica.slow.ms" = "2000", Int("MS", 0, INT_MAX),
+    "A follower or leader that delays acks=all writes for this time leaves the ISR temporarily, \
+     if enough other replicas keep up. 0 disables this.";
+    "replica.fetch.max.bytes" = "1048576", Int("BYTES", 0, INT_MAX),
+    "The number of bytes that a follower fetches per partition; a larger first batch is still \
+     returned.";
+    "replica.fetch.response.max.bytes" = "10485760", Int("BYTES", 0, INT_MAX),
+    "The number of bytes that a follower fetches per request; a larger first batch is still \
+     returned.";
+    "replica.fetch.min.bytes" = "1", Int("BYTES", 0, INT_MAX),
+    "The number of bytes for which a follower's fetch waits.";
+    "replica.fetch.wait.max.ms" = "500", Int("MS", 1, 2500),
+    "The longest wait of a follower's fetch; unless this is set, an idle follower waits up to \
+     2500 ms.";
+    "replica.high.watermark.checkpoint.interval.ms" = "5000", Long("MS", 1, MAX),
+    "Interval between high watermark checkpoints, which make committed records readable \
+     immediately after a restart.";
+    "replica.selector.class" = "", Text("CLASS"),
+    "Set to RackAwareReplicaSelector (or Kafka's full class name) to let consumers fetch from a \
+     replica in their client.rack (KIP-392). If empty, consumers fetch from the leader.";
+    "weir.replica.mode" = "member", Text("member|shadow"),
+    "With shadow, the broker stays fenced: it replicates its assigned partitions, but never joins \
+     the ISR or becomes leader.";
+
+    ["Controller quorum and failover"]
+    "controller.quorum.bootstrap.servers" = "", Text("HOST:PORT[,...]"),
+    "Addresses of the controllers. A new cluster bootstraps once all of them are running.";
+    "controller.quorum.voters" = "", Text("ID@HOST:PORT[,...]"),
+    "Node IDs and addresses of the controllers, as an alternative to \
+     controller.quorum.bootstrap.servers.";
+    "controller.quorum.auto.join.enable" = "false", Flag,
+    "Whether a new controller becomes a voter automatically. Otherwise, add it with `weir cluster \
+     add-controller`.";
+    "controller.quorum.election.timeout.ms" = "1000", Int("MS", 10, INT_MAX),
+    "Time after which an undecided Raft election is restarted.";
+    "controller.quorum.fetch.timeout.ms" = "2000", Int("MS", 20, INT_MAX),
+    "Time without a response from the active controller after which the voters elect a new one.";
+    "metadata.log.dir" = "", Text("DIR"),
+    "Directory of a controller's metadata log. If empty, it is the entry of log.dirs that already \
+     holds the log, or else the first.";
+    "metadata.log.max.record.bytes.between.snapshots" = "20971520", Long("BYTES", 4096, 1 << 40),
+    "Growth of the metadata log after which a controller writes a snapshot.";
+    "broker.heartbeat.interval.ms" = "2000", Int("MS", 1, INT_MAX),
+    "Interval between a broker's heartbeats to the controller.";
+    "broker.session.timeout.ms" = "9000", Int("MS", 10, INT_MAX),
+    "Time without a heartbeat after which the controller fences a broker and elects new leaders. \
+     Use the same value on controllers and brokers.";
+    "controlled.shutdown.enable" = "true", Flag,
+    "Whether the broker moves leadership to other replicas before it stops.";
+    "auto.leader.rebalance.enable" = "true", Flag,
+    "Whether leadership returns to the preferred leaders automatically. Set it on the \
+     controllers.";
+    "leader.imbalance.check.interval.seconds" = "300", Long("S", 1, 1 << 40),
+    "Interval between automatic preferred leader elections.";
+
+    ["Consumer groups"]
+    "group.coordinator.rebalance.protocols" = "classic,consumer,streams", Text("NAME[,...]"),
+    "The enabled group protocols; classic and share groups are always enabled.";
+    "group.initial.rebalance.delay.ms" = "3000", Int("MS", 0, INT_MAX),
+    "Time for which the first rebalance of an empty group waits for more members.";
+    "group.min.session.timeout.ms" = "6000", Int("MS", 1, INT_MAX),
+    "Minimum session timeout that a classic group member may request.";
+    "group.max.session.timeout.ms" = "1800000", Int("MS", 1, INT_MAX),
+    "Maximum session timeout that a classic group member may request.";
+    "group.max.size" = "2147483647", Int("N", 1, INT_MAX),
+    "Maximum number of members in a classic group.";
+    "group.consumer.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
+    "Time without a heartbeat after which a member that uses the consumer protocol (KIP-848) is \
+     removed.";
+    "group.consumer.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
+    "Heartbeat interval of members that use the consumer protocol.";
+    "group.consumer.max.size" = "2147483647", Int("N", 1, INT_MAX),
+    "Maximum number of members in a group that uses the consumer protocol.";
+    "group.consumer.assignors" = "uniform,range", Text("NAME[,...]"),
+    "Server-side assignors for the consumer protocol. The first is the default.";
+    "group.consumer.migration.policy" = "bidirectional", Text("POLICY"),
+    "Allowed protocol changes of a group with members: bidirectional, upgrade (to consumer), \
+     downgrade (to classic) or disabled.";
+    "offsets.topic.num.partitions" = "50", Int("N", 1, 10_000),
+    "Number of partitions with which __consumer_offsets is created.";
+    "offsets.topic.replication.factor" = "3", Int("N", 1, 32_767),
+    "Replication factor of __consumer_offsets in a cluster. Groups are unavailable until there \
+     are enough brokers to create it.";
+    "offsets.retention.minutes" = "10080", Int("MINUTES", 1, INT_MAX),
+    "Time after which the committed offsets of an empty group expire.";
+    "offsets.retention.check.interval.ms" = "600000", Long("MS", 1, MAX),
+    "Interval between checks for expired offsets.";
+    "offset.metadata.max.bytes" = "4096", Int("BYTES", 0, INT_MAX),
+    "Maximum size of the metadata in an offset commit.";
+    "weir.groups.per.partition.max" = "10000", Int("N", 1, INT_MAX),
+    "Maximum number of groups per partition of __consumer_offsets. Additional groups are \
+     rejected.";
+
+    ["Share groups"]
+    "group.share.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
+    "Time without a heartbeat after which a share group member (KIP-932) is removed. A group can \
+     override it with share.session.timeout.ms.";
+    "group.share.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
+    "Heartbeat interval of share group members. A group can override it with \
+     share.heartbeat.interval.ms.";
+    "group.share.max.size" = "200", Int("N", 1, 1000),
+    "Maximum number of members in a share group.";
+    "group.share.delivery.count.limit" = "5", Int("N", 2, INT_MAX),
+    "Maximum number of delivery attempts before a record is archived. A group can override it \
+     with share.delivery.count.limit.";
+    "group.share.record.lock.duration.ms" = "30000", Int("MS", 1000, INT_MAX),
+    "Duration of a record's acquisition lock, after which the record can be redelivered. A group \
+     can override it with share.record.lock.duration.ms.";
+    "group.share.partition.max.record.locks" = "2000", Int("N", 100, INT_MAX),
+    "Maximum number of in-flight records per share partition, counted from its start offset. A \
+     group can override it with share.partition.max.record.locks.";
+    "group.share.max.share.sessions" = "2000", Int("N", 1, 1_000_000),
+    "Maximum number of share sessions on the broker.";
+    "errors.deadletterqueue.topic.name.prefix" = "dlq.", Text("PREFIX"),
+    "Required name prefix of dead letter topics (KIP-1191). A group selects its topic with \
+     errors.deadletterqueue.topic.name.";
+    "errors.deadletterqueue.auto.create.topics.enable" = "false", Flag,
+    "Whether the broker creates a dead letter topic on first use.";
+    "share.coordinator.state.topic.num.partitions" = "50", Int("N", 1, 10_000),
+    "Number of partitions with which __share_group_state is created.";
+    "share.coordinator.state.topic.replication.factor" = "3", Int("N", 1, 32_767),
+    "Replication factor of __share_group_state in a cluster. The topic is not created until there \
+     are enough brokers.";
+    "share.coordinator.state.topic.min.isr" = "2", Int("N", 1, 32_767),
+    "The min.insync.replicas with which a cluster creates __share_group_state.";
+    "share.coordinator.state.topic.prune.interval.ms" = "300000", Int("MS", 1, INT_MAX),
+    "Interval at which obsolete records are deleted from __share_group_state if it is not \
+     compacted, as in a cluster.";
+
+    ["Streams groups"]
+    "group.streams.session.timeout.ms" = "45000", Int("MS", 1, INT_MAX),
+    "Time without a heartbeat after which a streams group member (KIP-1071) is removed. A group \
+     can override it with streams.session.timeout.ms.";
+    "group.streams.heartbeat.interval.ms" = "5000", Int("MS", 1, INT_MAX),
+    "Heartbeat interval of streams group members. A group can override it with \
+     streams.heartbeat.interval.ms.";
+    "group.streams.max.size" = "2147483647", Int("N", 1, INT_MAX),
+    "Maximum number of members in a streams group.";
+    "group.streams.initial.rebalance.delay.ms" = "3000", Int("MS", 0, INT_MAX),
+    "Time for which the first task assignment of a streams group waits for more members. A group \
+     can override it with streams.initial.rebalance.delay.ms.";
+    "group.streams.num.standby.replicas" = "0", Int("N", 0, 100),
+    "Number of standby replicas for each stateful task. A group can override it with \
+     streams.num.standby.replicas.";
+    "group.streams.num.warmup.replicas" = "2", Int("N", 0, 1000),
+    "Maximum number of warm-up replicas per group, which restore a task's state before the task \
+     moves. A group can override it with streams.num.warmup.replicas.";
+    "group.streams.acceptable.recovery.lag" = "10000", Long("RECORDS", 0, MAX),
+    "Maximum lag in records at which a replica of a task's state may take over the task. A group \
+     can override it with streams.acceptable.recovery.lag.";
+    "group.streams.task.offset.interval.ms" = "60000", Int("MS", 1, INT_MAX),
+    "Interval at which members report the changelog offsets of their tasks. A group can override \
+     it with streams.task.offset.interval.ms.";
+
+    ["Transactions"]
+    "transaction.state.log.num.partitions" = "50", Int("N", 1, 10_000),
+    "Number of partitions with which __transaction_state is created.";
+    "transaction.state.log.replication.factor" = "3", Int("N", 1, 32_767),
+    "Replication factor of __transaction_state in a cluster. Transactions are unavailable until \
+     there are enough brokers to create it.";
+    "transaction.state.log.min.isr" = "2", Int("N", 1, 32_767),
+    "The min.insync.replicas with which a cluster creates __transaction_state.";
+    "transaction.max.timeout.ms" = "900000", Int("MS", 1, INT_MAX),
+    "Maximum transaction timeout that a producer may request.";
+    "transactional.id.expiration.ms" = "604800000", Int("MS", 1, MAX),
+    "Time after which an unused transactional ID expires.";
+    "weir.transactional.ids.per.partition.max" = "10000", Int("N", 1, INT_MAX),
+    "Maximum number of transactional IDs per partition of __transaction_state. Additional IDs are \
+     rejected.";
+    "producer.id.expiration.ms" = "86400000", Int("MS", 1, MAX),
+    "Time without a write after which a producer's deduplication state expires.";
+
+    ["Connections and requests"]
+    "max.connections" = "2147483647", Int("N", 1, INT_MAX),
+    "Maximum number of connections to the broker, capped at half of the open file limit. \
+     Additional connections wait.";
+    "max.connections.per.ip" = "2147483647", Int("N", 0, INT_MAX),
+    "Maximum number of connections from one IP address. Additional connections are closed.";
+    "max.connections.per.ip.overrides" = "", Text("HOST:N[,...]"),
+    "Connection limits that replace max.connections.per.ip for individual addresses.";
+    "max.connection.creation.rate" = "2147483647", Int("N", 1, INT_MAX),
+    "Maximum number of new connections per second, which may arrive in one burst. Additional \
+     connections wait.";
+    "connections.max.idle.ms" = "600000", Long("MS", i64::MIN, MAX),
+    "Time after which the broker closes an idle connection. -1 disables the timeout.";
+    "socket.request.max.bytes" = "104857600", Int("BYTES", 1024, INT_MAX),
+    "Maximum request size. A larger request closes its connection. The default is reduced to an \
+     eighth of the memory limit.";
+    "queued.max.request.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
+    "Memory for requests in progress, across all shards. The same amount again is available for \
+     receiving requests over 1 MiB, and for waiting fetches. When it is exhausted, new requests \
+     wait, and fetches return within 500 ms. The default is reduced to 1/16 of the memory limit.";
+    "weir.queued.max.answer.bytes" = "134217728", Long("BYTES", 1 << 20, 1 << 40),
+    "Memory for unsent fetch responses, across all shards. Fetches return less data as it fills. \
+     Other responses have the same amount again; beyond it, large responses wait and connections \
+     that do not read are closed. The default is reduced to 1/16 of the memory limit.";
+    "fetch.max.bytes" = "57671680", Int("BYTES", 1024, INT_MAX),
+    "The maximum size of a fetch response; a larger first batch is still returned.";
+    "weir.fetch.linger.ms" = "1", Int("MS", 0, 100),
+    "Maximum time for which the broker gathers batches for a caught-up consumer of busy \
+     partitions. This trades latency for less CPU. 0 returns each batch immediately.";
+    "max.incremental.fetch.session.cache.slots" = "1000", Int("N", 0, 1_000_000),
+    "Maximum number of fetch sessions on the broker. The oldest unused session is evicted first.";
+    "max.request.partition.size.limit" = "2000", Int("N", 1, INT_MAX),
+    "The maximum number of partitions in a DescribeTopicPartitions response.";
+
+    ["Shadow cluster"]
+    "weir.shadow.of" = "", Text("HOST:PORT[,...]"),
+    "Bootstrap servers of a cluster whose topics this standalone broker replicates with their \
+     offsets, for disaster recovery or migration. A shadow rejects writes.";
+    "weir.shadow.command.config" = "", Text("FILE"),
+    "Client properties file (TLS, SASL) for the source cluster.";
+    "weir.shadow.controllers" = "", Text("HOST:PORT[,...]"),
+    "Controllers of the source cluster, from whose metadata log the shadow copies SCRAM users.";
+    "weir.shadow.controller.command.config" = "", Text("FILE"),
+    "Client properties file for weir.shadow.controllers. The default is \
+     weir.shadow.command.config.";
+
+    ["Threads and I/O"]
+    "weir.shards" / "shards" = "0", Int("N", 0, 256),
+    "Number of threads that serve requests. 0 means one per CPU, but no more than the container's \
+     CPU quota and no more than one per 64 MiB of the memory limit.";
+    "weir.io" = "auto", Text("auto|uring|epoll"),
+    "I/O back end. auto uses io_uring and falls back to epoll where io_uring is denied; \
+     durability is the same on both.";
+    "weir.pin.threads" = "auto", Text("auto|true|false"),
+    "Whether each shard is pinned to one CPU. auto pins only if there is one shard per allowed \
+     CPU, no lower CPU quota, and, in a container, a cpuset of its own.";
+    "weir.shards.as.brokers" = "false", Flag,
+    "Whether a standalone broker advertises each shard as a separate broker, so that requests go \
+     directly to the owning core. Shard N uses the listener's port plus N, which must be free and \
+     reachable by clients.";
 }
 
 impl Setting {
