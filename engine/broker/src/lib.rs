@@ -1,6 +1,8 @@
-//! The broker: its shards and connections, dispatch, one file per API, settings.
+//! The Kafka broker: connections, API handlers, shards, replication and configuration.
 //!
-//! In: sockets. Out: sockets. Never: policy (it asks the rooms).
+//! This crate does the I/O for decisions that lower crates make. A module imports only those before
+//! it in this order: `observe`, `config`, `network`, `fetch`, `partitions`, `shard`, `cluster`,
+//! `replication`, `metadata`, `coordinators`, `share_groups`, `shadow`, `api`, `server`.
 #![forbid(unsafe_code)]
 
 mod api;

@@ -1,5 +1,6 @@
-//! What a caller may do: Kafka's operations on its kinds of resources, asked of the rules of the cluster. Where no authorizer is
-//! configured everybody may do everything.
+//! Authorization of requests: checks Kafka's operations on resources against the cluster's ACLs.
+//!
+//! Without a configured authorizer, every operation is allowed.
 
 use crate::network::request::{Request, RequestPrincipal};
 use auth::acl::{CLUSTER, Kind, Operation};
@@ -45,7 +46,7 @@ pub(crate) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
     if asked { operations() } else { NOT_ASKED }
 }
 
-/// What whoever sent a request may do, by the rules of one moment.
+/// The permissions of one request's principal. All checks use the same snapshot of the ACLs.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
     /// `None`: everything.

@@ -1,4 +1,4 @@
-//! What is answered to who may not do to the cluster what a whole request needs.
+//! Error responses for principals that lack the cluster permission which a whole request requires.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;

@@ -1,4 +1,6 @@
-//! What a handler is given: the rooms that it asks, and nothing else of the shard that its connection is on.
+//! The context of API handlers: narrow views of topics, partitions and coordinators.
+//!
+//! Handlers use these views instead of the shard, so they need not know which shard owns what.
 
 use crate::api::authorizer::Authorizer;
 use crate::cluster::forward;
@@ -44,7 +46,7 @@ use wire::messages::{
 };
 use wire::metadata_records::MetadataRecord;
 
-/// Which topics there are, and their changes.
+/// A handler's access to topic metadata and topic changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Topics<'a>(pub(super) &'a Rc<Shard>);
 
@@ -132,7 +134,7 @@ impl<'a> Topics<'a> {
     }
 }
 
-/// The partitions of all shards, for what is rare.
+/// A handler's access to partitions on any shard. Produce and fetch have faster paths.
 #[derive(Clone, Copy)]
 pub(crate) struct Partitions<'a>(pub(super) &'a Rc<Shard>);
 
@@ -277,7 +279,7 @@ impl<'a> Partitions<'a> {
     }
 }
 
-/// The groups of all shards.
+/// A handler's access to the group coordinators on all shards.
 #[derive(Clone, Copy)]
 pub(crate) struct Groups<'a>(pub(super) &'a Rc<Shard>);
 
@@ -396,11 +398,11 @@ impl Groups<'_> {
     }
 }
 
-/// What share groups have done with partitions, of all shards.
+/// A handler's access to share partition state on all shards.
 #[derive(Clone, Copy)]
 pub(crate) struct Shares<'a>(pub(super) &'a Rc<Shard>);
 
-/// Partitions by topic, and whether the group has members.
+/// A share group's partitions by topic, and whether the group has members.
 type StatesOfGroup = (Vec<(TopicId, Vec<i32>)>, bool);
 
 impl Shares<'_> {
@@ -573,7 +575,7 @@ impl Shares<'_> {
     }
 }
 
-/// The transactional ids of all shards.
+/// A handler's access to the transaction coordinators on all shards.
 #[derive(Clone, Copy)]
 pub(crate) struct Transactions<'a>(pub(super) &'a Rc<Shard>);
 

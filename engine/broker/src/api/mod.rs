@@ -1,6 +1,6 @@
-//! One file per API, in Kafka's own groups, and the one match that finds it.
+//! The Kafka API handlers, one file per API, and the dispatcher that selects them.
 //!
-//! In: requests. Out: answers. Never: what several requests decide together (it asks the rooms).
+//! A handler turns one request into one response. State that spans requests lives in lower modules.
 
 pub(crate) mod authorizer;
 pub(crate) mod cluster;

@@ -41,7 +41,7 @@ pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
 pub(crate) async fn open(shard: &Shard) -> Result<Connection, String> {
     match open_any(shard).await? {
         (connection, cluster_id) if is_own(shard, &cluster_id) => Ok(connection),
-        (_, cluster_id) => Err(format!("the controllers are of another cluster, {cluster_id}")),
+        (_, cluster_id) => Err(format!("the controllers belong to another cluster, {cluster_id}")),
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), Stri
     let (connection, told) = describe(shard, &address).await?;
     // Who is named may be gone, and another program there. Most requests name no cluster: it would decide them.
     if told.cluster_id != cluster_id {
-        return Err(format!("{address} is no controller of cluster {cluster_id} any more"));
+        return Err(format!("{address} is no longer a controller of cluster {cluster_id}"));
     }
     *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
@@ -146,10 +146,10 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), String> {
                     if is_own(shard, &found.1) || strangers == servers.len() {
                         return Ok(found);
                     }
-                    last = format!("{server} is of another cluster, {}", found.1);
+                    last = format!("{server} belongs to another cluster, {}", found.1);
                 }
                 Some(Err(why)) => last = why,
-                None => last = format!("{server} does not answer within {patience:?}"),
+                None => last = format!("{server} did not respond within {patience:?}"),
             }
         }
     }
@@ -175,8 +175,8 @@ async fn describe(
             return Err(format!("{server} rejects this broker: {why}"));
         }
         return Err(format!(
-            "{server} is no controller: {why}; name a listener of controller.listener.names in \
-             controller.quorum.bootstrap.servers"
+            "{server} is not a controller: {why}; set controller.quorum.bootstrap.servers to \
+             listeners in controller.listener.names"
         ));
     }
     Ok((connection, told))
@@ -186,12 +186,13 @@ async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
     let (_, told) = describe(shard, server).await?;
     if told.brokers.is_empty() {
         return Err(format!(
-            "{server} knows of no controller: if that stays so, the cluster's metadata.version is below 3.7-IV0; raise it \
-             first (kafka-features.sh upgrade --release-version ...)"
+            "{server} reports no registered controller; if this persists, the cluster's \
+             metadata.version is below 3.7-IV0 and must be upgraded (kafka-features.sh upgrade \
+             --release-version ...)"
         ));
     }
     let active = told.brokers.iter().find(|node| node.broker_id == told.controller_id);
-    let active = active.ok_or_else(|| format!("{server} knows of no active controller"))?;
+    let active = active.ok_or_else(|| format!("{server} reports no active controller"))?;
     let address = |node: &DescribeClusterBroker| format!("{}:{}", node.host, node.port);
     if is_own(shard, &told.cluster_id) {
         let all = told.brokers.iter().map(address).collect();

@@ -50,7 +50,8 @@ pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
             && let Err(why) = tell(&shard, &moved).await
         {
             warning!(
-                "the controllers do not know which disk has which partitions, trying again: {why}"
+                "Failed to report log directory assignments to the controller; retrying.",
+                error = why
             );
             controllers::forget(&shard);
             timer::sleep(RETRY).await;
@@ -74,12 +75,17 @@ async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) {
     for (home, was_full) in shard.homes().iter().zip(were_full) {
         let path = home.path().display();
         if *was_full && home.reserve().look_for_space() {
-            info!("{path}: the disk has room again, and its replicas may lead");
+            info!(
+                "The disk has free space again, and its replicas can become leaders.",
+                dir = path
+            );
         }
         let is_full = home.reserve().is_disk_full();
         if is_full && !*was_full && shard.id() == 0 {
             warning!(
-                "{path}: the disk is full; other replicas take over its partitions where enough of them are in sync"
+                "The disk is full; leadership moves to other replicas where the ISR is large \
+                 enough.",
+                dir = path
             );
         }
         has_changed |= std::mem::replace(was_full, is_full) != is_full;

@@ -133,7 +133,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
             hear_of_it(shard, connection).await;
         }
         match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => Ok(Ok(answer.response_data.ok_or("an empty answer")?)),
+            ErrorCode::None => Ok(Ok(answer.response_data.ok_or("the response is empty")?)),
             error if error == ErrorCode::NotController || error.is_retriable() => {
                 Err(error.name().to_owned())
             }
@@ -142,7 +142,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
     };
     match patiently(shard, ask).await {
         Ok(Err(error)) => Outcome::Close(format!(
-            "the controllers do not take its {} from this broker: {}",
+            "the controller rejected the {} request that this broker forwarded: {}",
             key.api().name,
             error.name()
         )),
@@ -154,9 +154,10 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
         Err(why) => {
             warning_of!(
                 request.peer,
-                "a request is not answered, for no controller answers: {why}"
+                "Failed to forward a request to the controller.",
+                error = why
             );
-            Outcome::Close("no controller answers".to_owned())
+            Outcome::Close("no controller responded".to_owned())
         }
     }
 }
@@ -213,7 +214,7 @@ pub(crate) async fn make(
         let is_active =
             |told: &CreatableTopicResult| told.error_code != ErrorCode::NotController.code();
         if !answer.topics.iter().all(is_active) {
-            return Err("the controller is not active any more".to_owned());
+            return Err("the controller is no longer active".to_owned());
         }
         hear_of_it(shard, connection).await;
         Ok(answer)

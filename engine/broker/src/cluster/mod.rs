@@ -1,7 +1,7 @@
-//! A member of a cluster: it is registered with controllers elsewhere, and does what their metadata says.
+//! The broker's client side of a KRaft cluster: registration, heartbeats, request forwarding and
+//! connections to other brokers.
 //!
-//! In: records of the metadata. Out: the image of every shard; who is in sync, proposed; what clients ask of controllers,
-//! handed on. Never: a decision about topics or leaders.
+//! The controller makes all decisions about topics and leaders; this module makes none.
 
 pub(crate) mod controllers;
 pub(crate) mod directories;

@@ -58,11 +58,17 @@ async fn apply_raised_min_isr(shard: &Shard, in_force: Option<&String>) -> Optio
             }
         }
         if let Err(why) = result {
-            warning!("{MIN_ISR} cannot be raised to {configured}: {why}");
+            warning!(
+                "Failed to raise the cluster's {MIN_ISR}.",
+                configured = configured,
+                error = why
+            );
             return None;
         }
         info!(
-            "raised the cluster's {MIN_ISR} from {in_force} to this node's new value {configured}"
+            "Raised the cluster's {MIN_ISR} to this node's new value.",
+            from = in_force,
+            to = configured
         );
     }
     if previous != Some(configured) {

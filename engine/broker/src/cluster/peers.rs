@@ -88,7 +88,7 @@ fn address_of(shard: &Shard, broker: BrokerId) -> Result<String, String> {
     let image = shard.image();
     let known = image.brokers.get(&broker).filter(|known| !known.is_fenced);
     let at = known.and_then(|known| known.endpoints.get(&member.listener));
-    let (host, port) = at.ok_or_else(|| format!("broker {broker} is not there"))?;
+    let (host, port) = at.ok_or_else(|| format!("broker {broker} is not available"))?;
     Ok(format!("{host}:{port}"))
 }
 
@@ -125,7 +125,9 @@ pub(crate) async fn topic_ids(
     let told: MetadataResponse = connection.ask(&request).await?;
     match told.cluster_id.unwrap_or_default() {
         there if there == cluster_id => Ok(told.topics.iter().map(|one| one.topic_id).collect()),
-        there => Err(format!("a broker of cluster {there} is there, not one of {cluster_id}")),
+        there => Err(format!(
+            "the broker at this address belongs to cluster {there}, not to {cluster_id}"
+        )),
     }
 }
 

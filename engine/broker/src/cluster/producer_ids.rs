@@ -20,7 +20,10 @@ pub(crate) async fn ask_for_ever(shard: Rc<Shard>) {
         match ask(&shard).await {
             Ok(block) => ids.give(block),
             Err(why) => {
-                warning!("no producer ids come from the controllers, trying again: {why}");
+                warning!(
+                    "Failed to allocate producer IDs from the controller; retrying.",
+                    error = why
+                );
                 controllers::forget(&shard);
                 timer::sleep(RETRY).await;
             }

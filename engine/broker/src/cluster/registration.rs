@@ -58,14 +58,18 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
                 let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &noted.to_string()).await;
                 put.map_err(|error| error.to_string())?;
                 shard.node.broker_epoch.store(epoch, Ordering::Relaxed);
-                info!("registered as broker {} in epoch {epoch}", shard.node.id());
+                info!(
+                    "Registered with the controller.",
+                    broker = shard.node.id(),
+                    broker_epoch = epoch
+                );
                 return Ok(());
             }
             Ok(Err(why)) => return Err(why),
             Err(why) => {
                 if clock::now() >= told_at {
                     told_at = clock::now() + TELL_EVERY;
-                    warning!("not registered yet, trying again: {why}");
+                    warning!("The broker is not registered yet; retrying.", error = why);
                 }
                 controllers::forget(shard);
                 timer::sleep(RETRY).await;
@@ -101,7 +105,7 @@ async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, String> {
         let noted = noted.map_err(|error| error.to_string())?;
         epochs.push(noted.and_then(|epoch| epoch.parse::<i64>().ok()));
     }
-    let first = epochs.first().ok_or("no data directory is left")?;
+    let first = epochs.first().ok_or("all log directories are offline")?;
     Ok(first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1))
 }
 
@@ -127,7 +131,7 @@ pub(crate) async fn see_durability(
         return Ok(());
     }
     // A start asks all of them, so one is enough.
-    let mut removed = Err("no data directory is left".to_owned());
+    let mut removed = Err("all log directories are offline".to_owned());
     for dir in dirs(shard) {
         let here = notes::remove(dir, STOPPED_IN_EPOCH).await;
         removed = removed.or(here.map_err(|error| error.to_string()));
@@ -161,8 +165,9 @@ async fn try_to_register(
     let own = node.member_of.get_or_init(|| cluster_id.clone());
     if *own != cluster_id {
         return Ok(Err(format!(
-            "log.dirs belongs to a member of cluster {own}, and the controllers are those of cluster {cluster_id}: \
-             name the right ones, or give this broker an empty directory"
+            "log.dirs belongs to cluster {own}, but the controllers belong to cluster \
+             {cluster_id}; correct the controller addresses, or give this broker an empty \
+             directory"
         )));
     }
     let listener = |served: &crate::shard::node::ServedListener| RegisteredListener {
@@ -196,17 +201,17 @@ async fn try_to_register(
         ErrorCode::None => Ok(Ok(answer.broker_epoch)),
         ErrorCode::DuplicateBrokerRegistration => {
             let why = format!(
-                "broker {id} is known to live: if another program has node.id={id}, choose another id (and an empty directory, \
-                 if this one is a copy); if it was this one, \
-                 the controllers notice within their broker.session.timeout.ms"
+                "broker {id} already has an active session (DUPLICATE_BROKER_REGISTRATION); if \
+                 another broker uses node.id={id}, choose another ID, and an empty directory if \
+                 this one is a clone; after a restart, wait for broker.session.timeout.ms"
             );
             *taken_since = Some(since);
             let has_waited = clock::now() >= since + TAKEN_FOR.max(3 * member.session);
             if has_waited { Ok(Err(why)) } else { Err(why) }
         }
         ErrorCode::UnsupportedVersion => Ok(Err(format!(
-            "the controllers refuse broker {id}: the cluster has a feature at a level that this program does not know; it \
-             knows {}",
+            "the controller rejected broker {id}, because the cluster uses a feature level that \
+             this version does not support; it supports {}",
             FEATURES
                 .iter()
                 .map(|(name, min, max)| format!("{name} {min} to {max}"))
@@ -214,7 +219,7 @@ async fn try_to_register(
                 .join(", ")
         ))),
         error @ (ErrorCode::InvalidRegistration | ErrorCode::InconsistentClusterId) => Ok(Err(
-            format!("the controllers refuse broker {id}: {}: {}", error.name(), error.meaning()),
+            format!("the controller rejected broker {id}: {}: {}", error.name(), error.meaning()),
         )),
         error => Err(format!("{}: {}", error.name(), error.meaning())),
     }
@@ -229,15 +234,19 @@ pub(crate) async fn tell_that_it_lives(shard: Rc<Shard>, member: Rc<Member>) {
         if let Some(dir) = offline.filter(|_| !directories::are_known(&shard.image())) {
             // The controllers do not know which partitions are where: others lead all of them then.
             let path = dir.path.display();
-            return member
-                .fail(format!("{path} is offline: the other brokers of the cluster go on"));
+            return member.fail(format!(
+                "the log directory {path} is offline, so this broker stops and leaves its \
+                     partitions to the other brokers"
+            ));
         }
         match heartbeat(&shard, &member, &mut connection).await {
             Ok(Ok(())) => waits = SOON,
             Ok(Err(why)) => return member.fail(why),
             Err(why) => {
                 warning!(
-                    "the controller does not hear this broker, which is fenced before long: {why}"
+                    "A heartbeat to the controller failed; the broker will be fenced if this \
+                     continues.",
+                    error = why
                 );
                 connection = None;
                 member.unheard_at.set(clock::now());
@@ -291,15 +300,15 @@ async fn heartbeat(
             }
             let was_unfenced = member.is_unfenced.replace(!answer.is_fenced);
             if was_unfenced && answer.is_fenced && !member.wants_to_leave.get() {
-                warning!("the controller has fenced this broker: it was silent for too long");
+                warning!("The controller fenced this broker because its session timed out.");
             }
             member.may_leave.set(answer.should_shut_down);
             member.changed.notify();
             Ok(Ok(()))
         }
         ErrorCode::StaleBrokerEpoch => Ok(Err(format!(
-            "broker {} is not this program any more: another one has registered with this node.id, or it was \
-             unregistered",
+            "the registration of broker {} is no longer valid: another process registered with \
+             this node.id, or the broker was unregistered",
             shard.node.id()
         ))),
         error => Err(format!("{}: {}", error.name(), error.meaning())),
@@ -320,7 +329,7 @@ pub(crate) async fn leave(member: &Member) {
         }
         let is_silent = member.heard_at.get().max(began) == heard_at;
         if is_silent || clock::now() >= began + LEAVES_WITHIN {
-            warning!("the controller has not let this broker go: it stops all the same");
+            warning!("The controller did not confirm the controlled shutdown; stopping anyway.");
             return;
         }
     }

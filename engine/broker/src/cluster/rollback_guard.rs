@@ -1,5 +1,6 @@
-//! How far the metadata was when this broker last obeyed it. Controllers that have less, by an old copy of their log, would
-//! have it remove the topics that came since.
+//! Detects a rollback of the metadata log by persisting how far this broker has applied it.
+//!
+//! Controllers restored from an old backup would otherwise make the broker delete newer topics.
 
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
@@ -22,7 +23,7 @@ const RETRY: Duration = Duration::from_millis(200);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 const LOST: &str = "lost";
 
-/// A place in the log of the controllers.
+/// The position in the metadata log up to which this broker has applied records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AppliedMetadata {
     /// Behind the last record.
@@ -69,9 +70,11 @@ impl AppliedMetadata {
     /// For whoever reads that the controllers lack it.
     fn explain(self) -> String {
         format!(
-            "this broker has seen their metadata up to offset {}, in epoch {}. If their log is an older copy, bring back the \
-             latest; if that is lost, run `weir decide-alone` on a controller. Then run `weir rejoin` on all of log.dirs, which \
-             resets {METADATA_SEEN}: the broker continues, and deletes the topics and replicas that the controllers do not know",
+            "this broker has applied metadata up to offset {} in epoch {}. If the controllers' \
+             log was restored from an older backup, restore the latest one; if that is lost, run \
+             `weir recover-quorum` on a controller. Then run `weir rejoin` on all of log.dirs, \
+             which resets {METADATA_SEEN}: the broker continues, and deletes the topics and \
+             replicas that the controllers do not know",
             self.offset, self.told_in
         )
     }
@@ -131,7 +134,7 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), String> {
             Err(why) => {
                 if clock::now() >= tell_at {
                     tell_at = clock::now() + TELL_EVERY;
-                    warning!("not registered yet, trying again: {why}");
+                    warning!("The broker is not registered yet; retrying.", error = why);
                 }
                 controllers::forget(shard);
                 timer::sleep(RETRY).await;
@@ -147,7 +150,7 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), String> {
     }
 }
 
-/// What is to be noted next.
+/// The applied metadata position that is waiting to be persisted.
 #[derive(Default)]
 pub(crate) struct Due {
     seen: Cell<Option<AppliedMetadata>>,

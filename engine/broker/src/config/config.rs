@@ -1,4 +1,4 @@
-//! What a run is given: every setting, read and checked together.
+//! The typed configuration of a node. Settings that depend on each other are validated here.
 
 use crate::config::initial_users::{self, INITIAL_USERS};
 use crate::config::limits::{FetchSettings, ListenerLimits};
@@ -43,7 +43,7 @@ pub enum PinThreads {
     Never,
 }
 
-/// Where the newest records are, so that they outlive the process.
+/// The value of `weir.tail.shared`: where the tail cache is mapped so that it survives a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TailShared {
     /// Where the machine has such memory.
@@ -54,7 +54,7 @@ pub enum TailShared {
     In(PathBuf),
 }
 
-/// The cluster that this broker copies.
+/// The source cluster that a shadow broker replicates (`weir.shadow.of`).
 #[derive(Clone, Debug)]
 pub struct ShadowOf {
     /// HOST:PORT, with commas.
@@ -67,7 +67,7 @@ pub struct ShadowOf {
     pub controller_security: Arc<client::Security>,
 }
 
-/// The topics that may be dead letter queues.
+/// The rules for naming and creating dead letter topics.
 #[derive(Clone, Debug)]
 pub struct DeadLetterTopics {
     /// Their names begin so.
@@ -76,7 +76,7 @@ pub struct DeadLetterTopics {
     pub creates_topics: bool,
 }
 
-/// The settings of a run.
+/// The validated static configuration of a node. It does not change after startup.
 #[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Config {
@@ -162,7 +162,11 @@ impl Config {
             self.metrics_listen.is_some_and(|at| at == listener.address && at.port() != 0)
         };
         if let Some(listener) = self.listeners.iter().find(|listener| at_metrics(listener)) {
-            return Err(format!("weir.metrics.listen is where {} listens, too", listener.name));
+            return Err(format!(
+                "weir.metrics.listen uses the same address as the listener {}; choose another \
+                 port",
+                listener.name
+            ));
         }
         Ok(())
     }
@@ -331,7 +335,7 @@ impl Values {
             let mut names = [file, controllers, controller_file].into_iter();
             return match names.find(|name| !self.text(name).is_empty()) {
                 None => Ok(None),
-                Some(name) => Err(format!("{name} is for weir.shadow.of, which is not set")),
+                Some(name) => Err(format!("{name} requires weir.shadow.of, which is not set")),
             };
         }
         check_addresses("weir.shadow.of", servers)?;
@@ -398,7 +402,8 @@ impl Values {
         let repeats = |dir| found.iter().filter(|other| *other == dir).count() > 1;
         if found.iter().any(|dir| dir.as_os_str().is_empty() || repeats(dir)) {
             return Err(format!(
-                "log.dirs={dirs:?} is not a list of different directories, as /disk1,/disk2 is"
+                "log.dirs={dirs:?}: expected a list of different directories, such as \
+                 /disk1,/disk2"
             ));
         }
         Ok(found)
@@ -408,7 +413,7 @@ impl Values {
         let bytes = self.number("weir.journal.bytes") as u64;
         if bytes > 0 && bytes < JOURNAL_BYTES_MIN {
             return Err(format!(
-                "weir.journal.bytes={bytes} is neither 0 nor at least {JOURNAL_BYTES_MIN}"
+                "weir.journal.bytes={bytes}: expected 0 or at least {JOURNAL_BYTES_MIN}"
             ));
         }
         Ok(bytes)
@@ -467,11 +472,15 @@ impl Values {
             heartbeat_interval_ms: interval_ms as i32,
             size_max: self.number("group.consumer.max.size") as usize,
             assignors: assignors.ok_or_else(|| {
-                format!("{of_names}={}: there are {}", self.text(of_names), known.join(" and "))
+                format!(
+                    "{of_names}={}: the supported assignors are {}",
+                    self.text(of_names),
+                    known.join(" and ")
+                )
             })?,
             migration: migration.map(|(_, policy)| *policy).ok_or_else(|| {
                 let known = policies.map(|(name, _)| name).join(", ");
-                format!("group.consumer.migration.policy={policy} is none of {known}")
+                format!("group.consumer.migration.policy={policy}: expected one of {known}")
             })?,
         })
     }
@@ -509,8 +518,8 @@ impl Values {
         let (session_ms, interval_ms) = (self.number(session), self.number(interval));
         if session_ms <= interval_ms {
             return Err(format!(
-                "{interval}={interval_ms} is not below {session}={session_ms}: members would be out \
-                 before they come"
+                "{interval}={interval_ms} must be less than {session}={session_ms}, or members \
+                 would time out between heartbeats"
             ));
         }
         Ok((session_ms, interval_ms))
@@ -558,7 +567,7 @@ mod tests {
             ("weir.durability", "ram", "memory"),
             ("group.min.session.timeout.ms", "1800001", "group.max.session.timeout.ms"),
             ("compression.type", "brotli", "zstd"),
-            ("weir.metrics.listen", "127.0.0.1:9092", "where PLAINTEXT listens"),
+            ("weir.metrics.listen", "127.0.0.1:9092", "same address as the listener PLAINTEXT"),
         ] {
             let error = config(&[(name, value)]).unwrap_err();
             assert!(error.contains(name) && error.contains(said), "{error}");
@@ -586,7 +595,7 @@ mod tests {
             ("process.roles", "", "is not set"),
             ("controller.quorum.voters", "a:9093", "ID@HOST:PORT"),
             ("inter.broker.listener.name", "INSIDE", "no such listener"),
-            ("weir.shards.as.brokers", "true", "do not go together"),
+            ("weir.shards.as.brokers", "true", "cannot be combined with"),
         ] {
             let error = with(name, value).unwrap_err();
             assert!(error.contains(name) && error.contains(said), "{error}");
@@ -606,7 +615,7 @@ mod tests {
         assert_eq!(copies(&config(&[roles]).unwrap()), [1, 2, 3], "others may have joined it");
         let voters = ("controller.quorum.voters", "1@a:9093, 2@b:9093,3@[::1]:9093");
         let said = config(&[roles, voters]).unwrap_err();
-        assert!(said.contains("no listener is for controllers"), "{said}");
+        assert!(said.contains("no controller listener"), "{said}");
         let listeners = ("listeners", "127.0.0.1:9092,CONTROLLER://127.0.0.1:9093");
         let one = config(&[roles, voters, listeners]).unwrap();
         assert_eq!((one.listeners.len(), copies(&one)), (1, [3; 3]));

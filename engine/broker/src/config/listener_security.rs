@@ -165,7 +165,10 @@ impl Values {
             }
         }
         let on_reload_error = |why: &str| {
-            warning!("The changed keystore is unusable, so the previous one stays in use: {why}");
+            warning!(
+                "The changed keystore is unusable, so the previous one stays in use.",
+                error = why
+            );
         };
         let listener_security = ListenerSecurity::new(*protocol, &settings, on_reload_error)
             .map_err(|why| format!("listener {name} ({}): {why}", protocol.name()))?;

@@ -1,5 +1,4 @@
-//! Where the broker listens, and what the clients of each listener are told: Kafka's `listeners`,
-//! `advertised.listeners` and `listener.security.protocol.map`.
+//! Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -8,7 +7,7 @@ use transport::Protocol;
 /// What a listener is called that has no name.
 pub(crate) const PLAINTEXT: &str = "PLAINTEXT";
 
-/// One listener as it is set.
+/// The configuration of one listener, before its address is bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerSetting {
     /// Its name, in capitals.
@@ -23,7 +22,7 @@ pub struct ListenerSetting {
     pub advertised: Option<Endpoint>,
 }
 
-/// A host, without brackets, and a port.
+/// A host and a port. An IPv6 host is stored without brackets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// A name or an address.
@@ -67,8 +66,8 @@ pub(crate) fn read(
         let of = format!("listeners={listeners:?}");
         let protocol = *protocols.get(&name).ok_or_else(|| {
             format!(
-                "{of}: nothing says what {name} speaks: add {name}:PLAINTEXT, or another protocol, to \
-                 listener.security.protocol.map"
+                "{of}: the listener {name} has no security protocol; add {name}:PLAINTEXT, or \
+                 another protocol, to listener.security.protocol.map"
             )
         })?;
         let address = resolve(&of, &endpoint)?;
@@ -112,12 +111,12 @@ pub(crate) fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>
         let name = name.to_ascii_uppercase();
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
         if name.is_empty() || !name.chars().all(is_name) {
-            return Err(format!("{setting}={text:?}: {name:?} is no name of a listener"));
+            return Err(format!("{setting}={text:?}: {name:?} is not a valid listener name"));
         }
         if found.iter().any(|(other, _)| *other == name) {
             return Err(format!(
-                "{setting}={text:?}: several are called {name}; give each a name of its own, as \
-                 INTERNAL://:29092,EXTERNAL://:9092 does"
+                "{setting}={text:?}: the listener name {name} is used more than once; use unique \
+                 names, such as INTERNAL://:29092,EXTERNAL://:9092"
             ));
         }
         found.push((name, endpoint(setting, address)?));
@@ -131,7 +130,7 @@ pub(crate) fn named(setting: &str, text: &str) -> Result<Vec<(String, Endpoint)>
 /// It is none; one line.
 pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
     let is_not =
-        || format!("{setting}={text:?} is not HOST:PORT, as 127.0.0.1:9092 or [::1]:9092 is");
+        || format!("{setting}={text:?} is not HOST:PORT, such as 127.0.0.1:9092 or [::1]:9092");
     let (host, port) = text.rsplit_once(':').ok_or_else(is_not)?;
     let port = port.parse().map_err(|_| is_not())?;
     let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
@@ -163,12 +162,12 @@ pub(crate) fn protocol_map(text: &str) -> Result<BTreeMap<String, Protocol>, Str
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
         let of = format!("listener.security.protocol.map={text:?}");
         let (name, protocol) = pair.split_once(':').ok_or_else(|| {
-            format!("{of}: {pair:?} is not NAME:PROTOCOL, as INTERNAL:PLAINTEXT is")
+            format!("{of}: {pair:?} is not NAME:PROTOCOL, such as INTERNAL:PLAINTEXT")
         })?;
         let protocol = protocol.trim();
         let known = Protocol::named(protocol).ok_or_else(|| {
             let known = Protocol::ALL.map(Protocol::name).join(", ");
-            format!("{of}: {protocol:?} is no protocol; Kafka's are {known}")
+            format!("{of}: {protocol:?} is not a security protocol; expected one of {known}")
         })?;
         map.insert(name.trim().to_uppercase(), known);
     }
@@ -231,14 +230,14 @@ mod tests {
             ("nonsense", "", "", "HOST:PORT"),
             ("", "", "", "names no listener"),
             ("INTERNAL://127.0.0.1:1", "", "", "INTERNAL:PLAINTEXT"),
-            ("127.0.0.1:1,127.0.0.1:2", "", "", "name of its own"),
+            ("127.0.0.1:1,127.0.0.1:2", "", "", "used more than once"),
             ("INTERNAL://127.0.0.1:1,EXTERNAL://127.0.0.1:1", "", MAP, "same address"),
             ("INTERNAL://[::]:1,EXTERNAL://:1", "INTERNAL://a:1", MAP, "same address"),
             ("INTERNAL://127.0.0.1:1,EXTERNAL://:1", "", MAP, "same address"),
             ("127.0.0.1:1", "EXTERNAL://a:1", MAP, "no listener EXTERNAL"),
-            ("127.0.0.1:1", "", "A:TLS", "no protocol"),
+            ("127.0.0.1:1", "", "A:TLS", "not a security protocol"),
             ("127.0.0.1:1", "", "A", "NAME:PROTOCOL"),
-            ("A B://127.0.0.1:1", "", "", "no name"),
+            ("A B://127.0.0.1:1", "", "", "not a valid listener name"),
             ("http://127.0.0.1:1/", "", "HTTP:PLAINTEXT", "HOST:PORT"),
         ] {
             let error = read(listeners, advertised, map).unwrap_err();

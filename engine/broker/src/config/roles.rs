@@ -1,4 +1,4 @@
-//! What a node is in its cluster: `process.roles`, and what belongs to each of them.
+//! Parses `process.roles` and the settings of the broker and controller roles.
 
 use crate::config::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
 use crate::config::values::Values;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::listener_security::ListenerSecurity;
 
-/// The cluster that this broker is a member of.
+/// The settings of a broker in a KRaft cluster. A standalone broker has none.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
     /// HOST:PORT of its controllers, with commas.
@@ -43,7 +43,7 @@ pub struct ClusterConfig {
     pub internal_topics: BTreeMap<&'static str, InternalTopic>,
 }
 
-/// The controller that runs in this process.
+/// The settings of the controller that runs in this process.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
     /// Where it listens.
@@ -80,7 +80,7 @@ pub struct ControllerConfig {
     pub connections_max: usize,
 }
 
-/// How much of an internal topic there is to be.
+/// The partition and replication settings with which an internal topic is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
     /// Copies of each partition, where there are so many brokers.
@@ -107,7 +107,7 @@ pub(crate) fn check_addresses(setting: &str, servers: &str) -> Result<(), String
         matches!(port, Some(Ok(1..)))
     };
     match servers.split(',').find(|server| !is_address(server)) {
-        Some(server) => Err(format!("{setting}: {server:?} is no HOST:PORT")),
+        Some(server) => Err(format!("{setting}: {server:?} is not HOST:PORT")),
         None => Ok(()),
     }
 }
@@ -121,7 +121,7 @@ pub(super) const VOTERS: &str = "controller.quorum.voters";
 /// Where a controller listens that has no others, unless told otherwise.
 const ALONE_AT: &str = "127.0.0.1:9093";
 
-/// What `process.roles` says.
+/// The roles that `process.roles` enables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Roles {
     pub(crate) broker: bool,
@@ -143,7 +143,7 @@ fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// The controllers of a cluster as they are named.
+/// The controllers that the configuration lists, as voters or as bootstrap servers.
 struct Named {
     servers: Vec<String>,
     ids: Option<Vec<i32>>,
@@ -161,7 +161,7 @@ impl Values {
         }
         let has_none = roles == Roles::default();
         match [SERVERS, VOTERS].into_iter().find(|name| !self.text(name).is_empty()) {
-            Some(name) if has_none => Err(format!("{name} is for {ROLES}, which is not set")),
+            Some(name) if has_none => Err(format!("{name} requires {ROLES}, which is not set")),
             None if roles.broker && !roles.controller => {
                 Err(format!("{ROLES}=broker needs {SERVERS}"))
             }
@@ -202,7 +202,7 @@ impl Values {
             }
             None => {
                 return Err(format!(
-                    "{ROLES}={}: no listener is for controllers: add {own}://:9093 to listeners",
+                    "{ROLES}={}: there is no controller listener; add {own}://:9093 to listeners",
                     self.text(ROLES)
                 ));
             }
@@ -252,7 +252,10 @@ impl Values {
             let (id, server) = voter.split_once('@').unwrap_or_default();
             let id = id.parse::<i32>().ok().filter(|id| *id >= 0 && !ids.contains(id));
             let id = id.ok_or_else(|| {
-                format!("{VOTERS}: {voter:?} is not ID@HOST:PORT with an id of its own, as 1@a.example:9093 is")
+                format!(
+                    "{VOTERS}: {voter:?} is not ID@HOST:PORT with a unique ID, such as \
+                     1@a.example:9093"
+                )
             })?;
             check_addresses(VOTERS, server)?;
             servers.push(without_scheme(server).to_owned());
@@ -318,7 +321,7 @@ impl Values {
         let stays_fenced = match self.text("weir.replica.mode") {
             "member" => false,
             "shadow" if roles.broker => true,
-            "shadow" => return Err(format!("weir.replica.mode=shadow is for {ROLES}=broker")),
+            "shadow" => return Err(format!("weir.replica.mode=shadow requires {ROLES}=broker")),
             other => {
                 return Err(format!("weir.replica.mode={other:?} is neither member nor shadow"));
             }
@@ -328,7 +331,7 @@ impl Values {
         }
         let Named { servers, .. } = self.named()?;
         if let Some((_, other)) = others.iter().find(|(is_set, _)| *is_set) {
-            return Err(format!("{ROLES}=broker and {other} do not go together"));
+            return Err(format!("{ROLES}=broker cannot be combined with {other}"));
         }
         let listener = self.inter_broker_listener(listeners)?;
         let rack = self.text("broker.rack");
@@ -429,7 +432,7 @@ impl Values {
             "" | "LeaderSelector" => Ok(false),
             "RackAwareReplicaSelector" => Ok(true),
             _ => Err(format!(
-                "replica.selector.class={class}: only RackAwareReplicaSelector is served, or nothing"
+                "replica.selector.class={class}: only RackAwareReplicaSelector is supported"
             )),
         }
     }

@@ -105,7 +105,7 @@ impl Values {
                 let reason = kafka.reason;
                 match kafka.class {
                     _ if kafka.is_default(value) || BUILT_IN_HANDLERS.contains(&value) => {}
-                    Class::Refused => return Err(format!("{name} cannot be obeyed. {reason}")),
+                    Class::Refused => return Err(format!("{name} is not supported. {reason}")),
                     Class::Noted => self.warn(format!("{origin}{name} has no effect. {reason}")),
                     Class::Obeyed | Class::Harmless => {}
                 }

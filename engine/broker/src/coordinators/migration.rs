@@ -74,9 +74,11 @@ pub(crate) async fn migrate(
         ));
     }
     error!(
-        "{cause}. No data is lost. Groups and transactional ids that may remain in {} partitions get \
-         COORDINATOR_NOT_AVAILABLE; fix the cause and restart the broker to resume the migration",
-        migration.unmigrated.len()
+        "The data format migration is incomplete, but no data is lost. Groups and transactional \
+         IDs in unmigrated partitions get COORDINATOR_NOT_AVAILABLE; fix the cause and restart \
+         the broker to resume the migration.",
+        partitions = migration.unmigrated.len(),
+        error = cause
     );
     shard.node.unmigrated.get_or_init(|| migration.unmigrated);
     Ok(())
@@ -150,8 +152,9 @@ impl<'a> Migration<'a> {
         let sources: Vec<_> = tombstones.keys().map(|source| partition(topic, *source)).collect();
         if self.append(topic, copies).await && self.append(topic, tombstones).await {
             info!(
-                "{}: moved {moved} names to the partitions that Kafka assigns to them",
-                topic.name
+                "Moved coordinator keys to the partitions that Kafka assigns to them.",
+                topic = topic.name,
+                keys = moved
             );
         } else {
             self.unmigrated.extend(sources);

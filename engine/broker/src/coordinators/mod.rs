@@ -1,6 +1,7 @@
-//! Groups and transactions on the shards that own their partitions: each state is a log that is replayed.
+//! Runs the group, share and transaction coordinators on the shards that own their partitions.
 //!
-//! In: requests of groups and transactional producers. Out: answers, records. Never: policy (`coordinator` decides).
+//! Each state is rebuilt by replaying its log. The `coordinator` crate makes the decisions; this
+//! module does the I/O.
 
 pub(crate) mod groups;
 pub(crate) mod migration;

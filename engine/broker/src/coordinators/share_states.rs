@@ -15,7 +15,7 @@ pub(crate) type ShareStateLog = StateLog<ShareStates>;
 
 impl Machine for ShareStates {
     const TOPIC: &'static str = SHARE_STATES_TOPIC;
-    const WHAT: &'static str = "states of share groups";
+    const WHAT: &'static str = "share-groups";
     type Effects = ();
     type EmbeddedController = ();
 

@@ -6,7 +6,7 @@
 //! error that makes them look for their coordinator anew.
 
 use crate::metadata::topics;
-use crate::observe::logging::{error, info, warning, warning_of};
+use crate::observe::logging::{error, event, info, warning, warning_of, with_remedy};
 use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::{CoordinatorState, Shard};
@@ -180,10 +180,10 @@ pub(crate) async fn partition_for<M: Machine>(
         {
             warning_of!(
                 None,
-                "{} cannot be made, and {} have no coordinator: {}: {why}",
-                M::TOPIC,
-                M::WHAT,
-                error.name()
+                "Failed to create an internal topic, so its coordinator is unavailable.",
+                topic = M::TOPIC,
+                code = error.name(),
+                error = why
             );
         }
     }
@@ -380,7 +380,7 @@ impl<M: Machine> StateLog<M> {
         let end = match self.append(shard, &records) {
             Ok(end) => end,
             Err(why) => {
-                self.unload(&format!("its records cannot be appended ({})", why.name()));
+                self.unload(&format!("the append failed with {}", why.name()));
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
         };
@@ -442,7 +442,11 @@ impl<M: Machine> StateLog<M> {
         if self.state.get() != Loading::Loaded {
             return;
         }
-        self.hosted.complain(&format!("{}: {why}; they are read again from the log", M::WHAT));
+        self.hosted.complain(&event!(
+            "Unloaded the coordinator state; it will be reloaded from the log.",
+            state = M::WHAT,
+            error = why
+        ));
         self.state.set(Loading::Unloaded { retry_at: Nanos::default() });
         M::on_unloaded(self);
         self.changed.notify();
@@ -511,12 +515,12 @@ impl<M: Machine> StateLog<M> {
                 // Told once: on a full disk it is read again for each step that fails.
                 if machine.count() > 0 && !self.keeper_runs.get() {
                     info!(
-                        "{} of {} {}: {} read from {bytes} bytes in {} ms",
-                        M::WHAT,
-                        M::TOPIC,
-                        self.hosted.id,
-                        machine.count(),
-                        clock::now().since(began) / 1_000_000
+                        "Loaded the coordinator state.",
+                        partition = self.hosted.name,
+                        state = M::WHAT,
+                        entries = machine.count(),
+                        bytes = bytes,
+                        elapsed_ms = clock::now().since(began) / 1_000_000
                     );
                 }
                 machine.on_loaded(Here(shard), now());
@@ -530,11 +534,9 @@ impl<M: Machine> StateLog<M> {
             }
             Err(why) => {
                 error!(
-                    "{} of {} {}: not served: {why}{}",
-                    M::WHAT,
-                    M::TOPIC,
-                    self.hosted.id,
-                    crate::observe::logging::remedy(&why)
+                    "Failed to load the coordinator state.",
+                    partition = self.hosted.name,
+                    error = with_remedy(&why)
                 );
                 self.state.set(Loading::Unloaded { retry_at: clock::now() + RETRY });
                 self.changed.notify();
@@ -552,10 +554,7 @@ impl<M: Machine> StateLog<M> {
         };
         let (mut unknown, mut scratch) = (0u64, Vec::new());
         let damaged = |base: Offset| {
-            StorageError::Unusable(format!(
-                "{}: the batch at {base} cannot be read",
-                self.hosted.id
-            ))
+            StorageError::Unusable(format!("the batch at offset {base} cannot be read"))
         };
         let total = walk(&self.hosted.log, start, end, |batch| {
             let base = batch.base_offset();
@@ -579,10 +578,9 @@ impl<M: Machine> StateLog<M> {
         .await?;
         if unknown > 0 {
             warning!(
-                "{} of {} {}: {unknown} records not understood",
-                M::WHAT,
-                M::TOPIC,
-                self.hosted.id
+                "Skipped coordinator records of an unknown format.",
+                partition = self.hosted.name,
+                records = unknown
             );
         }
         Ok(total)

@@ -52,8 +52,10 @@ async fn recover_all(log: Rc<GroupLog>, shard: Rc<Shard>) {
                 && retry == LAST_RETRY
             {
                 warning!(
-                    "group {group:?} has offsets from before its upgrade that cannot be restored yet: {why}; \
-                     a group accepts them only while it has no members"
+                    "Offsets from before a group's upgrade cannot be restored yet; a group \
+                     accepts them only while it has no members.",
+                    group = group,
+                    error = why
                 );
             }
         }
@@ -91,10 +93,12 @@ async fn recover(log: &Rc<GroupLog>, shard: &Rc<Shard>, group: &str) -> Result<(
     };
     let all: Vec<String> = stranded.iter().flat_map(position).collect();
     info!(
-        "group {group:?}: restored {restored} of its {} offsets from before its upgrade, and kept those that it has \
-         committed since; the old offsets were {}",
-        all.len(),
-        all.join(" ")
+        "Restored a group's offsets from before its upgrade, and kept those that it has committed \
+         since.",
+        group = group,
+        restored = restored,
+        total = all.len(),
+        old_offsets = all.join(" ")
     );
     Ok(())
 }

@@ -4,7 +4,7 @@
 use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
-use crate::observe::logging::warning;
+use crate::observe::logging::{event, warning};
 use crate::partitions::hosted_partition::Writer;
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
@@ -149,10 +149,10 @@ async fn tell(log: Rc<TransactionLog>, shard: Rc<Shard>, ending: Ending, decided
         if left.is_empty() {
             break;
         }
-        log.hosted().complain(&format!(
-            "the marker of transactional id {:?} cannot be written to {} partitions yet",
-            ending.transactional_id,
-            left.len()
+        log.hosted().complain(&event!(
+            "Failed to write transaction markers; retrying.",
+            transactional_id = ending.transactional_id,
+            remaining_partitions = left.len()
         ));
         timer::sleep(RETRY).await;
     }
@@ -532,7 +532,11 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
         for log in shard.followers::<TransactionLog>() {
             if let Err(error) = log.run(&shard, |_, coordinator, now| coordinator.expire(now)).await
             {
-                warning!("transactions of {}: {}", log.hosted().id, error.name());
+                warning!(
+                    "Failed to expire transactional IDs.",
+                    partition = log.hosted().name,
+                    error = error.name()
+                );
             }
         }
         // Not at a start: that is when producers send again, and when a clock is most likely wrong.

@@ -1,9 +1,8 @@
-//! Fetch sessions (KIP-227): a consumer of many partitions names only what changed, and is told only
-//! what changed.
+//! Incremental fetch sessions of consumers (KIP-227).
 //!
-//! A session stands for a full request: that is written out and served like any other. Its answer
-//! leaves out what the client knows. Sessions live on the shard of their connection; a client that
-//! comes back to another shard begins a new one.
+//! The broker expands an incremental request into a full one, serves it, and omits unchanged
+//! partitions from the response. A session lives on the shard of its connection, so a client that
+//! reconnects to another shard starts a new session.
 
 use model::limits::TOPIC_NAME_BYTES_MAX;
 use model::{ErrorCode, LeaderEpoch, TopicId, TopicRef};
@@ -26,7 +25,7 @@ const KEPT_FOR: Duration = Duration::from_secs(120);
 const PARTITIONS_MAX: usize = 100_000;
 pub(crate) const PARTITIONS_OF_ALL_MAX: usize = 1_000_000;
 
-/// A topic as the session's client names it.
+/// A topic's name or ID, whichever the session's client uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum TopicKey {
     Name(Box<str>),
@@ -154,8 +153,9 @@ fn held(sessions: &BTreeMap<i32, Session>) -> usize {
     sessions.values().map(|session| session.partitions.len()).sum()
 }
 
-/// The first run of partitions that got records in an answer. The next answer begins behind it, not behind the last that got
-/// some: one between may have found no room, and would never be the first.
+/// The first consecutive partitions that returned records in a response. The next response starts
+/// after them. Starting after the last served partition could starve one in between that did not
+/// fit.
 #[derive(Default)]
 pub(crate) struct Served {
     pub(crate) last: Option<usize>,
@@ -169,7 +169,7 @@ impl Served {
     }
 }
 
-/// What a request is to its session.
+/// The role of a fetch request in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// No session: everything asked for is answered.
@@ -182,7 +182,7 @@ pub(crate) enum Part {
     Copies(i32),
 }
 
-/// The sessions of a shard's connections.
+/// The consumer fetch sessions of one shard's connections.
 pub(crate) struct FetchSessions {
     shard: usize,
     slots: usize,

@@ -1,8 +1,9 @@
-//! A consumer that keeps up with busy partitions is answered once in `weir.fetch.linger.ms`, not once a batch: a fetch
-//! costs both sides about the same whether it brings one small batch or ten.
+//! Fetch linger: a caught-up consumer of busy partitions gets one response per
+//! `weir.fetch.linger.ms`, because a fetch costs about the same for one small batch as for ten.
 //!
-//! A fetch lingers only while that brings several batches. Nobody waits who is behind, who is answered seldom, or (but for a
-//! rare try) whose one producer sends the next batch only when the last was read.
+//! A fetch lingers only while that gathers several batches. Lagging and mostly idle consumers never
+//! wait. Apart from a rare probe, neither does a consumer whose producer waits for each batch to be
+//! read.
 
 use runtime::clock::Nanos;
 use std::cell::RefCell;
@@ -14,7 +15,7 @@ use std::time::Duration;
 const SKIPS_MIN: u16 = 4;
 const SKIPS_MAX: u16 = 4096;
 
-/// What an answer brought that was small, and all that there was.
+/// A summary of a small response that reached the end of its partitions.
 #[derive(Clone, Copy)]
 pub(crate) struct Tail {
     /// The HighWatermarks of its partitions, added up: another number once anything was written.
@@ -32,7 +33,7 @@ struct Consumer {
     skips: u16,
 }
 
-/// The consumers of a shard, by their connections.
+/// The linger state of a shard's consumers, by connection.
 pub(crate) struct Lingers {
     linger: Duration,
     consumers: RefCell<BTreeMap<SocketAddr, Consumer>>,

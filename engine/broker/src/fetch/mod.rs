@@ -1,6 +1,6 @@
-//! Fetches across partitions: sessions, and those that wait for records.
+//! The state of fetches that span partitions: sessions, waiting requests and throttles.
 //!
-//! In: fetches. Out: which partitions to read, when. Never: bytes of records.
+//! This module decides which partitions to read and when. It does not read logs.
 
 pub(crate) mod fetch_sessions;
 pub(crate) mod linger;

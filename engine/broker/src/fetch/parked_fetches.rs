@@ -1,6 +1,8 @@
-//! Fetches of other shards' clients that found too little here. When one of their partitions moves they are
-//! read again at once and the share is sent: asking the client's shard to ask once more would wake each
-//! thread once more, and waking is what a hop costs (`benches/mailbox.rs`).
+//! Fetches from other shards that wait for records on this shard.
+//!
+//! When a partition advances, this shard repeats the read and sends the result. Notifying the
+//! requesting shard instead would wake both threads again, and wake-ups dominate the cost of a hop
+//! (`benches/mailbox.rs`).
 
 use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;
@@ -17,7 +19,7 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Nor is one beyond so many bytes of a shard's.
 const ALL_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// One fetch, as it is to be read again.
+/// A waiting fetch, with the parameters needed to repeat its read.
 pub(crate) struct ParkedFetch {
     pub(crate) token: Token,
     pub(crate) version: i16,
@@ -28,7 +30,7 @@ pub(crate) struct ParkedFetch {
     state: ParkedState,
 }
 
-/// What happens when one of its partitions moves.
+/// The state that determines how a parked fetch reacts when one of its partitions advances.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ParkedState {
     Waits,
@@ -44,8 +46,8 @@ impl ParkedFetch {
     }
 }
 
-/// The parked fetches of a shard: at most one for each request slot of each other shard, whose memory is used
-/// again. One that its client's shard has answered meanwhile stays until its slot asks again.
+/// A shard's parked fetches, at most one per request slot of each other shard. An entry stays until
+/// its slot is reused, even if the request has completed, so that its memory is reused too.
 #[derive(Default)]
 pub(crate) struct ParkedFetches {
     /// By the client's shard, and there by request slot.

@@ -1,7 +1,7 @@
-//! Requests of a shard that wait for answers of partitions, here or on other shards.
+//! Requests that wait for results from partitions on this shard or on others.
 //!
-//! Slots are reused, so that a warm shard allocates nothing per request. A token names a slot and
-//! its use; an answer that comes after the request is gone finds another use and is dropped.
+//! Slots are reused, so a warm shard allocates nothing per request. A token identifies one use of a
+//! slot, so a result that arrives after its request has ended is dropped.
 
 use crate::fetch::shard_part::ShardPart;
 use runtime::clock::Nanos;
@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use wire::produce::ProduceResult;
 
-/// Names one use of a request slot of one shard.
+/// The identifier of one use of a shard's request slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) shard: u16,
@@ -34,7 +34,7 @@ struct Slot {
     stale: Stale,
 }
 
-/// What a waiting fetch must read again.
+/// The parts of a waiting fetch that are out of date and must be read again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stale {
     /// Partitions of its own shard.
@@ -95,7 +95,7 @@ impl Requests {
     }
 
     fn with<T>(&self, token: Token, f: impl FnOnce(&mut Slot) -> T) -> Option<T> {
-        assert_eq!(token.shard, self.shard, "answers go to the shard that asked");
+        assert_eq!(token.shard, self.shard, "a response returns to the requesting shard");
         let mut slots = self.slots.borrow_mut();
         let slot = &mut slots[token.slot as usize];
         (slot.generation == token.generation).then(|| f(slot))

@@ -1,8 +1,9 @@
-//! Fetch sessions of followers (KIP-227): a fetch costs what its busy partitions cost, however many are idle.
+//! Incremental fetch sessions of followers (KIP-227), in which idle partitions cost nothing.
 //!
-//! Now and then a session has a *roll call*: all its partitions are read, and each hears that its follower is still there.
-//! One of which the follower has all, and knows that all is committed, is *idle* from then on: it is left out until the
-//! follower names it, or it tells the session that it has news. A session ends with its connection.
+//! A periodic *roll call* reads all partitions of a session and records that the follower is alive.
+//! A partition is *idle* once the follower has all its records and knows that they are committed.
+//! Fetches skip it until the follower lists it or the partition changes. A session ends with its
+//! connection.
 
 use crate::fetch::fetch_sessions::{PARTITIONS_OF_ALL_MAX, Part, Served};
 use crate::fetch::pending_requests::Token;

@@ -1,4 +1,4 @@
-//! What shards contribute to a fetch: records are the log's own memory.
+//! The part of a fetch response that one shard supplies. It references log memory without copying.
 
 use crate::fetch::linger::Tail;
 use model::limits::BATCH_HEADER_BYTES;
@@ -9,7 +9,7 @@ use runtime::buffer::{ChunkWriter, SharedBytes};
 use storage::Log;
 use wire::fetch::{AbortedTransaction, FetchResult};
 
-/// What one shard contributes to a fetch. Boxes of it travel between shards and are used again.
+/// One shard's results for a fetch. It is boxed, sent between shards and reused.
 #[derive(Default)]
 pub(crate) struct ShardPart {
     pub(crate) entries: Vec<Entry>,
@@ -30,7 +30,7 @@ pub(crate) struct ShardPart {
     pub(crate) cuts: Vec<usize>,
 }
 
-/// What is told of one partition, and where its records and aborted transactions are.
+/// One partition's fetch result, with the positions of its records and aborted transactions.
 pub(crate) struct Entry {
     pub(crate) index: u32,
     pub(crate) result: FetchResult,
@@ -214,7 +214,7 @@ impl ShardPart {
     }
 }
 
-/// Enough of a batch's header to know its length and its offsets.
+/// The prefix of a batch header that contains the batch's length and offsets.
 type Head = [u8; 27];
 
 /// The head of each batch in these bytes, and where that batch begins. The last one may be cut.

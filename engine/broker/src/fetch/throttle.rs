@@ -1,4 +1,4 @@
-//! Holds back what replicas copy, so that a large move leaves room for clients (KIP-73).
+//! Replication throttles (KIP-73), which keep a reassignment from starving clients of bandwidth.
 
 use metadata::image::MetadataImage;
 use model::BrokerId;
@@ -6,8 +6,8 @@ use runtime::clock::Nanos;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The rates of a node, over all its shards. Only a replica that lacks committed records is held back: for the others
-/// producers may wait.
+/// A node's replication throttles, shared by all shards. They apply only to replicas that lag
+/// behind the high watermark, because producers may be waiting for the others.
 #[derive(Default)]
 pub(crate) struct Throttles {
     /// Of what it sends to followers.
@@ -21,7 +21,7 @@ pub(crate) struct Throttles {
 /// It may run ahead of its rate by as much as that takes: who copies asks again only now and then.
 const AHEAD: Duration = Duration::from_secs(1);
 
-/// So many bytes in a second, on average.
+/// A limit on the average number of bytes per second.
 #[derive(Default)]
 pub(crate) struct Throttle {
     /// 0: as fast as it goes.
@@ -84,7 +84,7 @@ pub(crate) fn is_listed(
     })
 }
 
-/// On whose side.
+/// The side of replication to which a throttle applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum At {
     Leader,

@@ -14,7 +14,7 @@ pub(crate) async fn create_initial_users(shard: &Rc<Shard>) {
         && !shard.node.is_member()
         && let Err(why) = create(shard).await
     {
-        warning!("The initial SCRAM users were not created: {why}");
+        warning!("The initial SCRAM users were not created.", error = why);
     }
 }
 

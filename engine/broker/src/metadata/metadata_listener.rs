@@ -1,4 +1,4 @@
-//! Follows the log of the controllers, and has every shard see what it says.
+//! Fetches the metadata log from the active controller and publishes each new image to all shards.
 
 use crate::cluster::controllers;
 use crate::cluster::member::Member;
@@ -31,7 +31,7 @@ const TELL_EVERY: Duration = Duration::from_secs(30);
 /// What a full disk kept from being made is tried again so often.
 const AGAIN_EVERY: Duration = Duration::from_secs(5);
 
-/// Why a fetch led to nothing.
+/// The reason why metadata could not be fetched or applied.
 enum Failure {
     /// Another controller may know more, or this one later.
     Passes(String),
@@ -57,7 +57,7 @@ struct MetadataListener {
     due: Rc<Due>,
 }
 
-/// See the file's first line. Ends only if it cannot go on.
+/// Fetches and applies the metadata log. Returns only if the broker cannot continue.
 pub(crate) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
     let due = Rc::default();
     spawn(rollback_guard::note_for_ever(Rc::clone(&shard), Rc::clone(&due)));
@@ -84,7 +84,10 @@ pub(crate) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
             Failure::Passes(why) => {
                 if clock::now() >= told_at {
                     told_at = clock::now() + TELL_EVERY;
-                    warning!("no metadata comes from the controllers, trying again: {why}");
+                    warning!(
+                        "Failed to fetch metadata from the controller; retrying.",
+                        error = why
+                    );
                 }
                 controllers::forget(&observer.shard);
                 timer::sleep(RETRY).await;
@@ -119,14 +122,14 @@ impl MetadataListener {
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {}
             ErrorCode::InconsistentClusterId => {
-                let why = "the controllers are those of another cluster than before".to_owned();
+                let why = "the controllers now belong to another cluster".to_owned();
                 return Err(Failure::Stays(why));
             }
             error => return Err(Failure::Passes(error.name().to_owned())),
         }
         let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
-        let found =
-            found.ok_or_else(|| "the controller tells nothing of the metadata".to_owned())?;
+        let found = found
+            .ok_or_else(|| "the controller's response omits the metadata partition".to_owned())?;
         let decided = (found.error_code == 0).then_some(found.high_watermark);
         self.take(connection, found).await?;
         if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
@@ -143,7 +146,8 @@ impl MetadataListener {
         timer::sleep(Duration::from_millis(WAIT_MS as u64) + RETRY).await;
         let Member { heard_at, unheard_at, changed, .. } = &*self.member;
         changed.until(|| (sent_at..heard_at.get()).contains(&unheard_at.get()).then_some(())).await;
-        "it is silent, and heartbeats have found a controller anew".to_owned()
+        "the controller did not respond, and heartbeats have rediscovered the active controller"
+            .to_owned()
     }
 
     async fn take(
@@ -209,7 +213,10 @@ impl MetadataListener {
         let (image, unknown) = MetadataImage::of_cluster(cluster, last, node.id(), set, &before);
         for text in unknown.into_iter().chain(broker_settings::unapplied(&image)) {
             if self.told.insert(text.clone()) {
-                warning!("a setting is not taken as it is: {text}");
+                warning!(
+                    "A setting in the cluster metadata is not applied as given.",
+                    detail = text
+                );
             }
         }
         let listener = &node.config.member.as_ref().expect("only members observe").listener;
@@ -220,13 +227,15 @@ impl MetadataListener {
             let text = format!("broker {id} has no listener {listener}, only {names:?}");
             if self.told.insert(text.clone()) {
                 warning!(
-                    "{text}: nothing is copied from it; all brokers need the same inter.broker.listener.name"
+                    "Cannot replicate from a broker; set the same inter.broker.listener.name on \
+                     all brokers.",
+                    error = text
                 );
             }
         }
         let has_quotas = |image: &MetadataImage| image.secured.quotas.entries().next().is_some();
         if has_quotas(&image) && !has_quotas(&before) {
-            warning!("the cluster has quotas: this broker holds no client to them");
+            warning!("The cluster has client quotas, which this broker does not enforce.");
         }
         see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
         let done = place(&self.shard, &image).await;
@@ -237,7 +246,7 @@ impl MetadataListener {
         self.shard.node.cluster.see(&image, self.shard.node.id());
         self.shard.node.throttles.see(&image);
         self.again_at = done.err().map(|why| {
-            warning!("not all that the controllers want can be done, trying again: {why}");
+            warning!("Failed to apply part of the cluster metadata; retrying.", error = why);
             clock::now() + AGAIN_EVERY
         });
         self.note_applied();

@@ -1,6 +1,4 @@
-//! Which topics there are, with which settings, as every shard sees it.
-//!
-//! In: changes. Out: images. Never: records.
+//! Turns changes of topics and settings into the immutable metadata images that shards read.
 
 pub(crate) mod broker_settings;
 pub(crate) mod metadata_listener;

@@ -1,6 +1,6 @@
-//! Counts connections per address and per listener, and limits their rate.
+//! Counts connections per address and per listener, and limits their creation rate.
 //!
-//! Shards share this, behind a lock: it is touched when a connection begins and ends, and never while one is served.
+//! Shards share this state behind a lock, which they take only when a connection opens or closes.
 #![allow(clippy::disallowed_types)]
 
 use crate::config::Config;
@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// What a connection counts against.
+/// The scope of a connection limit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scope {
     Address(IpAddr),

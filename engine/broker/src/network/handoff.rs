@@ -1,4 +1,4 @@
-//! A connection on its way to the shard that has its work.
+//! Hands a connection over to the shard that owns its work, which saves a hop per request.
 
 use crate::network::connection_limits::ConnectionPermit;
 use crate::network::open_files::ConnectionPlace;
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use transport::PackedStream;
 use transport::authenticator::Login;
 
-/// Where a request says that its connection is served best.
+/// The shard preference that a request implies for its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
     /// It does not say.
@@ -19,7 +19,7 @@ pub(crate) enum Wanted {
     At(usize),
 }
 
-/// What a connection takes along. Its socket is the stream's.
+/// The state that moves with a connection, apart from the stream that owns its socket.
 pub(crate) struct ClientConnection {
     /// Of `Node::listeners`.
     pub(crate) listener: u16,
@@ -28,17 +28,17 @@ pub(crate) struct ClientConnection {
     pub(crate) unread: Vec<u8>,
 }
 
-/// What a connection counts against, wherever it is served.
+/// The permits that a connection holds against the connection limits, on whichever shard it runs.
 pub(crate) type Places = (Option<(ConnectionPlace, ConnectionPermit)>, Option<ConnectionPermit>);
 
-/// See the file's first line.
+/// A connection in transit between two shards. It keeps its permits during the move.
 pub(crate) struct Moving {
     pub(crate) stream: PackedStream,
     pub(crate) visitor: ClientConnection,
     pub(crate) places: Places,
 }
 
-/// Those that have come to a shard, until it serves them.
+/// The connections that were handed to a shard and that it has not started to serve.
 #[derive(Default)]
 pub(crate) struct Arrivals {
     waiting: RefCell<VecDeque<Moving>>,

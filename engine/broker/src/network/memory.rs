@@ -68,9 +68,10 @@ impl RequestMemory {
         }
         warning_of!(
             None,
-            "a request of {bytes} bytes has waited a second for memory: others hold {} bytes of this shard's part of \
-             queued.max.request.bytes",
-            budget.held()
+            "A request has waited one second for memory; consider raising \
+             queued.max.request.bytes.",
+            request_bytes = bytes,
+            shard_used_bytes = budget.held()
         );
         taking.await
     }

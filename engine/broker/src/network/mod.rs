@@ -1,6 +1,6 @@
-//! Connections: frames in, answers out, and what a peer can make this process hold for them.
+//! The resources of connections: request frames, memory budgets, limits and handoff between shards.
 //!
-//! In: sockets, memory to receive in. Out: requests in order, answers in that order. Never: what a request means.
+//! This module bounds what a peer can make the process hold. It does not interpret requests.
 
 pub(crate) mod connection_limits;
 pub(crate) mod handoff;

@@ -1,11 +1,11 @@
-//! What a member of a cluster leads, and where copies are missing.
+//! Leadership and replication metrics of a broker in a KRaft cluster.
 
+use crate::observe::metrics::put_metric;
 use metadata::image::{MetadataImage, PartitionImage};
 use model::BrokerId;
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// See the file's first line.
+/// A node's replication metrics. The gauges are recomputed from each metadata image.
 #[derive(Default)]
 pub(crate) struct ClusterCounts {
     led: AtomicUsize,
@@ -49,38 +49,17 @@ impl ClusterCounts {
 
     /// As Prometheus has them.
     pub(crate) fn put(&self, out: &mut String) {
-        for (name, about, value) in [
-            ("led", "Partitions that this broker leads.", &self.led),
-            ("under_replicated", "Of these: not all copies are in sync.", &self.under_replicated),
-            (
-                "under_min_in_sync",
-                "Of these: too few copies are in sync for acks=all.",
-                &self.under_min,
-            ),
-            (
-                "with_unsynced_copies",
-                "Of these: a copy in sync is Apache Kafka's, which counts with its page cache.",
-                &self.unsynced_copies,
-            ),
-            ("leaderless", "Partitions with a copy here that nobody leads.", &self.leaderless),
-        ] {
-            let (name, value) = (format!("weir_partitions_{name}"), value.load(Ordering::Relaxed));
-            let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} gauge\n{name} {value}");
-        }
-        for (name, about, value) in [
-            (
-                "weir_refilled_bytes_total",
-                "Bytes that had rotted here, and were taken from another replica.",
-                &self.refilled_bytes,
-            ),
-            (
-                "weir_given_up_records_total",
-                "Committed records that were cut off here, because their leader lacks them.",
-                &self.given_up_records,
-            ),
+        for (name, value) in [
+            ("weir_partitions_led", &self.led),
+            ("weir_partitions_under_replicated", &self.under_replicated),
+            ("weir_partitions_under_min_in_sync", &self.under_min),
+            ("weir_partitions_with_unsynced_copies", &self.unsynced_copies),
+            ("weir_partitions_leaderless", &self.leaderless),
+            ("weir_refilled_bytes_total", &self.refilled_bytes),
+            ("weir_given_up_records_total", &self.given_up_records),
         ] {
             let value = value.load(Ordering::Relaxed);
-            let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {value}");
+            put_metric(out, name, value);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! How many records went to dead letter queues, and how many should have, of all shards.
 
-use std::fmt::Write as _;
+use crate::observe::metrics::put_metric;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What dead letter queues got, and what they should have got, of all shards.
@@ -13,16 +13,12 @@ pub(crate) struct DeadLetterCounts {
 impl DeadLetterCounts {
     /// As Prometheus counters.
     pub(crate) fn put(&self, out: &mut String) {
-        for (name, about, count) in [
-            ("weir_dead_letters_total", "Records written to dead letter queues.", &self.written),
-            (
-                "weir_dead_letters_lost_total",
-                "Records given up that could not be written to their dead letter queue.",
-                &self.lost,
-            ),
+        for (name, count) in [
+            ("weir_dead_letters_total", &self.written),
+            ("weir_dead_letters_lost_total", &self.lost),
         ] {
             let count = count.load(Ordering::Relaxed);
-            let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {count}");
+            put_metric(out, name, count);
         }
     }
 

@@ -1,13 +1,16 @@
-//! The broker's log: one line per event on standard error, written by a thread of its own.
+//! The broker's log: `TIME LEVEL [component] Sentence. key=value` lines on standard error.
 //!
-//! Whoever has something to say never waits for whoever reads it: what does not fit the queue is dropped and counted,
-//! and of many lines of one cause the first ones are written.
+//! A dedicated thread writes the lines, so a slow reader never blocks a shard. Lines that overflow
+//! the queue are dropped and counted, and lines that clients can provoke are rate-limited.
 
+use metadata::image::MetadataImage;
 use model::text::printable;
+use model::{Offset, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::thread;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fmt::{Display, Write as _};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
@@ -69,8 +72,9 @@ fn write_for_ever(lines: &Receiver<Entry>) {
         };
         let dropped = LOG.get().map_or(0, |log| log.dropped.swap(0, Ordering::Relaxed));
         if dropped > 0 {
-            let why = format!("{dropped} lines were dropped: whoever reads this log is too slow");
-            write(&formatted("WARN", &why));
+            let why =
+                format!("Log lines were dropped because the reader is too slow. lines={dropped}");
+            write(&formatted("WARN", module_path!(), &why));
         }
         if let Some(done) = done {
             let _ = done.try_send(());
@@ -99,14 +103,15 @@ pub fn flush() {
 }
 
 /// Formats one event as exactly one line, even if it contains a name that a client chose.
-fn formatted(level: &str, text: &str) -> String {
+fn formatted(level: &str, module: &str, text: &str) -> String {
     let stamp = storage::tools::inspect::time_of(clock::unix_ms());
-    format!("{stamp} {level} {}\n", printable(text))
+    let component = module.split("::").nth(1).unwrap_or(module);
+    format!("{stamp} {level} [{component}] {}\n", printable(text))
 }
 
-/// Writes one line: time, level, text.
-pub fn line(level: &str, text: &str) {
-    let text = formatted(level, text);
+/// Writes one line. `module` is a component, or a module path whose top folder is the component.
+pub fn line(level: &str, module: &str, text: &str) {
+    let text = formatted(level, module, text);
     if runtime::world::say(&text) {
         return;
     }
@@ -134,6 +139,7 @@ thread_local! {
 /// more there were.
 pub(crate) fn limited(
     level: &str,
+    module: &str,
     cause: &'static str,
     peer: Option<SocketAddr>,
     text: impl FnOnce() -> String,
@@ -157,36 +163,92 @@ pub(crate) fn limited(
         (said.lines <= LINES_MAX).then_some(more)
     });
     match before {
-        Some(0) => line(level, &text()),
-        Some(more) => line(level, &format!("{} ({more} more like it were not written)", text())),
+        Some(0) => line(level, module, &text()),
+        Some(more) => line(level, module, &format!("{} suppressed={more}", text())),
         None => {}
     }
 }
 
-macro_rules! info {
-    ($($arg:tt)*) => { $crate::observe::logging::line("INFO", &format!($($arg)*)) };
-}
-macro_rules! warning {
-    ($($arg:tt)*) => { $crate::observe::logging::line("WARN", &format!($($arg)*)) };
-}
-macro_rules! error {
-    ($($arg:tt)*) => { $crate::observe::logging::line("ERROR", &format!($($arg)*)) };
-}
-/// What clients can cause as often as they like: of this peer, or of all where it is not known.
-macro_rules! warning_of {
-    ($peer:expr, $($arg:tt)*) => {
-        $crate::observe::logging::limited("WARN", concat!(file!(), ":", line!()), $peer, || format!($($arg)*))
+/// Appends ` key=value`. The value is quoted unless it is one plain word, so that text from a
+/// client cannot forge another field.
+pub(crate) fn put_field(text: &mut String, key: &str, value: &dyn Display) {
+    let value = value.to_string();
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"=\\".contains(&byte);
+    let _ = if !value.is_empty() && value.bytes().all(is_plain) {
+        write!(text, " {key}={value}")
+    } else {
+        write!(text, " {key}={value:?}")
     };
 }
-pub(crate) use {error, info, warning, warning_of};
 
-/// What an operator can do about it.
-pub(crate) fn remedy(error: &storage::StorageError) -> &'static str {
+/// Formats a sentence and its fields: `event!("Closed a connection.", peer = address)`.
+/// Without fields it takes the arguments of `format!`. Text from clients belongs in a field.
+macro_rules! event {
+    ($sentence:literal $(, $key:ident = $value:expr)+ $(,)?) => {{
+        let mut text = format!($sentence);
+        $($crate::observe::logging::put_field(&mut text, stringify!($key), &$value);)+
+        text
+    }};
+    ($($arg:tt)*) => { format!($($arg)*) };
+}
+macro_rules! info {
+    ($($arg:tt)*) => {{
+        let text = $crate::observe::logging::event!($($arg)*);
+        $crate::observe::logging::line("INFO", module_path!(), &text);
+    }};
+}
+macro_rules! warning {
+    ($($arg:tt)*) => {{
+        let text = $crate::observe::logging::event!($($arg)*);
+        $crate::observe::logging::line("WARN", module_path!(), &text);
+    }};
+}
+macro_rules! error {
+    ($($arg:tt)*) => {{
+        let text = $crate::observe::logging::event!($($arg)*);
+        $crate::observe::logging::line("ERROR", module_path!(), &text);
+    }};
+}
+/// Logs a warning that clients can provoke, rate-limited per call site and peer.
+macro_rules! warning_of {
+    ($peer:expr, $($arg:tt)*) => {{
+        let cause = concat!(file!(), ":", line!());
+        let text = || $crate::observe::logging::event!($($arg)*);
+        $crate::observe::logging::limited("WARN", module_path!(), cause, $peer, text);
+    }};
+}
+pub(crate) use {error, event, info, warning, warning_of};
+
+/// A partition's name in log lines, such as `orders-3`. A deleted topic appears by its ID.
+pub(crate) fn partition_name(image: &MetadataImage, id: TopicPartition) -> String {
+    let topic = image.by_id.get(&id.topic_id);
+    topic.map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.partition))
+}
+
+/// Logs what recovery discarded from a partition's log, which now ends at `end`.
+pub(crate) fn log_recovery(name: &str, end: Offset, recovered: &storage::Recovered) {
+    let log = |level, sentence: &str| {
+        line(level, "partitions", &event!("{sentence}", partition = name, offset = end));
+    };
+    if recovered.was_torn {
+        log("INFO", "Truncated a torn write, which was never acknowledged as durable.");
+    }
+    if recovered.left_batches_behind {
+        log(
+            "WARN",
+            "The shared-memory tail is corrupt or does not continue the log; acks=1 records from \
+             this offset on are lost.",
+        );
+    }
+}
+
+/// A storage error, followed by the operator's remedy if there is one.
+pub(crate) fn with_remedy(error: &storage::StorageError) -> String {
     match error {
-        storage::StorageError::Corrupt { .. } => {
-            "; restore it from a backup, or look at it with `weir repair` and let it cut what is lost"
-        }
-        _ => "",
+        storage::StorageError::Corrupt { .. } => format!(
+            "{error}; restore the file from a backup, or inspect and truncate it with `weir repair`"
+        ),
+        _ => error.to_string(),
     }
 }
 
@@ -196,6 +258,13 @@ mod tests {
 
     #[test]
     fn a_name_cannot_forge_a_log_line() {
-        assert!(formatted("WARN", "a\nb\x1b").ends_with(" WARN a\\nb\\u{1b}\n"));
+        let line = formatted("WARN", "broker::api::data", "a\nb\x1b");
+        assert!(line.ends_with(" WARN [api] a\\nb\\u{1b}\n"));
+    }
+
+    #[test]
+    fn a_name_cannot_forge_a_field() {
+        let text = event!("Failed.", partition = "orders-3", group = "g\" error=x", member = "");
+        assert_eq!(text, r#"Failed. partition=orders-3 group="g\" error=x" member="""#);
     }
 }

@@ -1,10 +1,9 @@
-//! What operators see: the log, metrics, times of stages.
-//!
-//! In: counts. Out: lines, pages. Never: decisions.
+//! Logging and metrics. This is the lowest module, so that every other module can report to it.
 
 pub(crate) mod cluster_counts;
 pub(crate) mod dead_letter_counts;
 pub mod logging;
+pub mod metrics;
 pub(crate) mod request_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;

@@ -1,5 +1,6 @@
 //! How many requests of each API a shard has begun: written by its shard alone and readable by all.
 
+use crate::observe::metrics::{put_header, put_metric};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use wire::ApiKey;
@@ -56,9 +57,7 @@ impl RequestCounts {
 
 /// All shards' requests together, as a Prometheus counter.
 pub(crate) fn put_counts(shards: &[RequestCounts], out: &mut String) {
-    out.push_str(
-        "# HELP weir_requests_total Requests begun, by API.\n# TYPE weir_requests_total counter\n",
-    );
+    put_header(out, "weir_requests_total");
     for api in APIS {
         let of = |shard: &RequestCounts| shard.by_key[api.key as usize].load(Ordering::Relaxed);
         let count: u64 = shards.iter().map(of).sum();
@@ -67,20 +66,12 @@ pub(crate) fn put_counts(shards: &[RequestCounts], out: &mut String) {
     let sum = |of: fn(&RequestCounts) -> &AtomicU64| -> u64 {
         shards.iter().map(|shard| of(shard).load(Ordering::Relaxed)).sum()
     };
-    for (name, about, count) in [
-        ("weir_shard_hops_total", "Messages from one shard to another.", sum(|shard| &shard.hops)),
-        (
-            "weir_connections_moved_total",
-            "Connections that went to the shard which has their work.",
-            sum(|shard| &shard.moved_here),
-        ),
-        (
-            "weir_fetches_lingered_total",
-            "Fetches that waited for more batches, weir.fetch.linger.ms at most.",
-            sum(|shard| &shard.lingered),
-        ),
+    for (name, count) in [
+        ("weir_shard_hops_total", sum(|shard| &shard.hops)),
+        ("weir_connections_moved_total", sum(|shard| &shard.moved_here)),
+        ("weir_fetches_lingered_total", sum(|shard| &shard.lingered)),
     ] {
-        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {count}");
+        put_metric(out, name, count);
     }
 }
 

@@ -1,6 +1,6 @@
 //! How much a shadow has copied, and how far it is behind, of all shards.
 
-use std::fmt::Write as _;
+use crate::observe::metrics::put_metric;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 /// What a shadow did, of all shards.
@@ -19,12 +19,12 @@ impl ShadowCounts {
     pub(crate) fn put(&self, out: &mut String) {
         let lag = self.lag.load(Ordering::Relaxed) + self.left_out.load(Ordering::Relaxed).abs();
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed) as i64;
-        for (name, kind, about, value) in [
-            ("weir_shadow_records_total", "counter", "Records copied.", count(&self.records)),
-            ("weir_shadow_bytes_total", "counter", "Bytes copied.", count(&self.bytes)),
-            ("weir_shadow_lag_records", "gauge", "Records that the copy lacks.", lag),
+        for (name, value) in [
+            ("weir_shadow_records_total", count(&self.records)),
+            ("weir_shadow_bytes_total", count(&self.bytes)),
+            ("weir_shadow_lag_records", lag),
         ] {
-            let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} {kind}\n{name} {value}");
+            put_metric(out, name, value);
         }
     }
 

@@ -1,6 +1,7 @@
 //! How long each stage of a request takes on this broker: a histogram per stage and shard, written by its
 //! shard alone and readable by all.
 
+use crate::observe::metrics::put_header;
 use runtime::clock::{Nanos, now};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -101,10 +102,7 @@ impl StageTimes {
 
 /// All shards' stages together, as a Prometheus histogram.
 pub(crate) fn put_histograms(shards: &[StageTimes], out: &mut String) {
-    out.push_str(
-        "# HELP weir_stage_seconds How long each stage of a request takes on this broker.\n\
-         # TYPE weir_stage_seconds histogram\n",
-    );
+    put_header(out, "weir_stage_seconds");
     for (at, (_, name)) in STAGES.iter().enumerate() {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut count = 0;

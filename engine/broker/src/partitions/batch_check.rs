@@ -1,5 +1,6 @@
 //! Whether a produced batch may be stored, and what is changed of it before: its header, its records, its topic's rules.
 
+use crate::observe::logging::warning_of;
 use metadata::image::TopicImage;
 use model::batch_rewrite::BatchChanges;
 use model::record::Records;
@@ -34,7 +35,7 @@ pub(crate) async fn checked<'a>(
         }
         found => found?,
     };
-    let changes = check_records(topic, batch, rewriter, rest).await?;
+    let changes = check_records(topic, asked.partition, batch, rewriter, rest).await?;
     let batch = if changes.are_none() {
         batch
     } else {
@@ -45,7 +46,7 @@ pub(crate) async fn checked<'a>(
         return Err(refused(BatchError::TooLarge));
     }
     if bytes > topic.log.segment_bytes as usize {
-        let why = Some("the batch is larger than segment.bytes");
+        let why = Some("The batch is larger than segment.bytes.");
         return Err(ProduceResult::refused(ErrorCode::RecordListTooLarge, why));
     }
     Ok(batch)
@@ -65,18 +66,12 @@ fn validate<'a>(
     let batch = RecordBatch::validate_produced(bytes, rules.batch_bytes_max).map_err(|error| {
         let peer_is_wrong = error != BatchError::TooLarge;
         if peer_is_wrong {
-            crate::observe::logging::warning_of!(
-                None,
-                "batch for {}-{} refused: {}",
-                topic.name,
-                partition.partition,
-                error.meaning()
-            );
+            tell_refused(topic, partition.partition, error);
         }
         ProduceResult::refused(error.error_code(), Some(error.meaning()))
     })?;
     if batch.compression() == Some(Compression::Zstd) && version < ZSTD_SINCE_VERSION {
-        let why = Some("zstd needs Produce version 7");
+        let why = Some("Compression with zstd requires Produce version 7 or later.");
         return Err(ProduceResult::refused(ErrorCode::UnsupportedCompressionType, why));
     }
     Ok(batch)
@@ -86,6 +81,7 @@ fn validate<'a>(
 /// whatever is stored is what its header says. Returns what is to be changed of the batch.
 async fn check_records(
     topic: &TopicImage,
+    index: i32,
     batch: RecordBatch<'_>,
     rewriter: &mut BatchRewriter,
     rest: &mut impl AsyncFnMut(),
@@ -106,13 +102,13 @@ async fn check_records(
         let (count, base) = (batch.record_count(), batch.base_timestamp());
         let found = walk_records_resting(body, count, base, rest).await;
         let found = found.map_err(|error| {
-            tell_refused(topic, error);
+            tell_refused(topic, index, error);
             refused(error)
         })?;
         let says_other = found.max_timestamp != batch.max_timestamp();
         changes.max_timestamp = (says_other && !rules.stamps).then_some(found.max_timestamp);
         if rules.needs_keys && found.without_key > 0 {
-            let why = Some("a compacted topic takes only records with a key");
+            let why = Some("A compacted topic accepts only records with a key.");
             let bad = records_that(body, batch, |record| record.key.is_none(), rest).await;
             let refused = ProduceResult::refused(ErrorCode::InvalidRecord, why);
             return Err(ProduceResult { bad_records: Some(bad.into()), ..refused });
@@ -130,7 +126,8 @@ async fn check_records(
     if !is_far(first) && !is_far(last) {
         return Ok(changes);
     }
-    let why = Some("its time is further from the broker's clock than the topic allows");
+    let why =
+        Some("The record's timestamp is further from the broker's clock than the topic allows.");
     let mut refusal = ProduceResult::refused(ErrorCode::InvalidTimestamp, why);
     if !is_packed {
         let base = batch.base_timestamp();
@@ -163,11 +160,11 @@ async fn records_that(
     bad
 }
 
-fn tell_refused(topic: &TopicImage, error: BatchError) {
-    crate::observe::logging::warning_of!(
+fn tell_refused(topic: &TopicImage, index: i32, error: BatchError) {
+    warning_of!(
         None,
-        "batch for {} refused: {}",
-        topic.name,
-        error.meaning()
+        "Rejected an invalid record batch.",
+        partition = format!("{}-{index}", topic.name),
+        error = error.meaning()
     );
 }

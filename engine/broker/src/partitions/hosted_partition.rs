@@ -5,12 +5,13 @@
 //! form the next group.
 
 use crate::fetch::pending_requests::Token;
-use crate::observe::logging::{error, warning};
+use crate::observe::logging::{error, event, info, warning};
 use crate::observe::stages::{Stage, StageTimes};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
 use metadata::effective_config::Flushing;
+use metadata::image::TopicImage;
 use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,
     Retention, TopicPartition,
@@ -34,7 +35,7 @@ const COMPACTION_RESTS: Duration = Duration::from_secs(60);
 
 /// Why a shadow refuses what would change something.
 pub(crate) const ONLY_COPIES: &str =
-    "this broker is a shadow, which only copies another cluster (weir.shadow.of): write there";
+    "This broker is a read-only shadow (weir.shadow.of); produce to the source cluster.";
 
 /// What a partition needs of whoever has it: a host.
 pub(crate) trait Host: 'static {
@@ -114,6 +115,8 @@ enum Work {
 /// A partition and everyone who waits for it.
 pub(crate) struct HostedPartition {
     pub(crate) id: TopicPartition,
+    /// The name in log lines, such as `orders-3`.
+    pub(crate) name: Box<str>,
     pub(crate) leader: RefCell<Leader>,
     pub(crate) log: Rc<Log>,
     pub(crate) producers: ProducerState,
@@ -156,10 +159,12 @@ impl HostedPartition {
         leader: Leader,
         log: Rc<Log>,
         producers: ProducerState,
-        flushing: Flushing,
+        topic: &TopicImage,
         role: Role,
     ) -> Rc<Self> {
+        let flushing = topic.flushing;
         Rc::new(Self {
+            name: format!("{}-{}", topic.name, id.partition).into(),
             id,
             leader: RefCell::new(leader),
             log,
@@ -220,7 +225,7 @@ impl HostedPartition {
                 Err(error) => {
                     self.refusals.note(None, error);
                     let why = (error == ErrorCode::KafkaStorageError)
-                        .then_some("the partition's disk failed; see the broker's log");
+                        .then_some("The partition's disk failed; see the broker's log.");
                     return Some(ProduceResult::refused(error, why));
                 }
             },
@@ -626,13 +631,17 @@ impl HostedPartition {
     /// What a start would else read from the log.
     async fn save_producers(self: Rc<Self>) {
         if let Err(failure) = self.producers.save_due(&self.log).await {
-            warning!("partition {}: snapshot of producers not written: {failure}", self.id);
+            warning!(
+                "Failed to write the producer snapshot.",
+                partition = self.name,
+                error = failure
+            );
         }
     }
 
     fn on_failure(&self, host: &impl Host, failure: &storage::StorageError) {
         if failure.is_passing() {
-            self.complain(&format!("appends are refused: {failure}"));
+            self.complain(&event!("The partition is rejecting appends.", error = failure));
         }
         if failure.is_full() && self.log.home().reserve().note_disk_full() {
             host.on_disk_full();
@@ -653,9 +662,9 @@ impl HostedPartition {
             && failure.concern() != storage::Concern::Directory
         {
             error!(
-                "partition {} is offline: {failure}; it is refused until this is mended and the broker restarted, \
-                 others go on",
-                self.id
+                "The partition is offline; fix the cause and restart the broker.",
+                partition = self.name,
+                error = failure
             );
         }
     }
@@ -698,7 +707,7 @@ impl HostedPartition {
         let now = clock::now();
         if now >= self.quiet_until.get() {
             self.quiet_until.set(now + Duration::from_secs(10));
-            warning!("partition {}: {what}", self.id);
+            warning!("{what}", partition = self.name);
         }
     }
 
@@ -720,7 +729,7 @@ impl HostedPartition {
     }
 
     fn refuse_waiters(&self, host: &impl Host) {
-        let why = "the partition's disk is full or failed; see the broker's log";
+        let why = "The partition's disk is full or failed; see the broker's log.";
         self.send_away(host, ErrorCode::KafkaStorageError, Some(why));
     }
 
@@ -789,7 +798,12 @@ impl HostedPartition {
             return Err(ErrorCode::KafkaStorageError);
         }
         if let Err(failure) = self.delete_below(start).await {
-            warning!("partition {}: deleting records below {start} failed: {failure}", self.id);
+            warning!(
+                "Failed to delete records.",
+                partition = self.name,
+                before_offset = start,
+                error = failure
+            );
             return Err(ErrorCode::KafkaStorageError);
         }
         let mut leader = self.leader.borrow_mut();
@@ -825,13 +839,16 @@ impl HostedPartition {
             Ok(Some(start)) => {
                 self.leader.borrow_mut().on_log_start(start);
                 self.producers.borrow_mut().on_log_start(start);
-                crate::observe::logging::info!(
-                    "partition {}: records below {start} deleted",
-                    self.id
+                info!(
+                    "Retention deleted records.",
+                    partition = self.name,
+                    log_start_offset = start
                 );
             }
             Ok(None) => {}
-            Err(failure) => warning!("partition {}: retention failed: {failure}", self.id),
+            Err(failure) => {
+                warning!("Failed to apply retention.", partition = self.name, error = failure)
+            }
         }
     }
 
@@ -870,7 +887,11 @@ impl HostedPartition {
             if !self.is_in_doubt()
                 && let Err(failure) = self.producers.close(&self.log, end).await
             {
-                warning!("partition {}: snapshot of producers not written: {failure}", self.id);
+                warning!(
+                    "Failed to write the producer snapshot.",
+                    partition = self.name,
+                    error = failure
+                );
             }
         }
         self.refuse_waiters(host);

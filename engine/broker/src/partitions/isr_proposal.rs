@@ -1,9 +1,9 @@
-//! A change of who is in sync with a partition, on its way to the controller.
+//! The ISR change that a partition leader sends to the controller.
 
 use model::{LeaderEpoch, TopicPartition};
 use partition::Proposal;
 
-/// See the file's first line.
+/// A proposed ISR for one partition. It is not final until the controller accepts it.
 #[derive(Clone, Debug)]
 pub(crate) struct IsrProposal {
     pub(crate) id: TopicPartition,

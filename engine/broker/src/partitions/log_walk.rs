@@ -42,7 +42,7 @@ pub(crate) async fn walk_while(
             }
         }
         if offset == before {
-            let why = format!("{}: no batch at offset {offset}", log.id());
+            let why = format!("the log has no batch at offset {offset}");
             return Err(StorageError::Unusable(why));
         }
         runtime::timer::next_turn().await;

@@ -1,6 +1,8 @@
-//! A partition on the shard that owns it: appends, what is told when they are safe, who may produce, cleaning.
+//! A partition on the shard that owns it: validation, appends, acknowledgements, producer state and
+//! retention.
 //!
-//! In: batches, fetches, the image. Out: what was settled, records. Never: connections.
+//! Only the owning shard touches a partition, so no locks are needed. This module knows no
+//! connections.
 
 pub(crate) mod batch_check;
 pub(crate) mod hosted_partition;

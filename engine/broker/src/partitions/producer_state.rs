@@ -43,12 +43,16 @@ pub(crate) struct ProducerState {
 impl ProducerState {
     /// What the snapshot and the log say, after a start. Batches that cannot be read cost what is known of
     /// producers up to them, and readers of committed records are refused there (`Producers::unsure`).
-    pub(crate) async fn recover(log: &Log) -> Self {
+    pub(crate) async fn recover(log: &Log, name: &str) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
         let stored = match log.load_beside(FILE).await {
             Ok(stored) => stored,
             Err(error) => {
-                warning!("partition {}: the snapshot of producers is not used: {error}", log.id());
+                warning!(
+                    "Ignored an unreadable producer snapshot.",
+                    partition = name,
+                    error = error
+                );
                 None
             }
         };
@@ -79,9 +83,12 @@ impl ProducerState {
             let Err(error) = walked.await else { break };
             let behind = log.behind_damage(next).await;
             warning!(
-                "partition {}: {error}; what producers wrote up to offset {behind} is forgotten: what they send again \
-                 is not known, and read_committed gets records from there on only",
-                log.id()
+                "Part of the log is unreadable, so the producer state before this offset is lost. \
+                 Retries of those batches are not deduplicated, and read_committed consumers can \
+                 read only from this offset on.",
+                partition = name,
+                offset = behind,
+                error = error
             );
             producers.on_damaged(next..behind);
             (next, in_doubt) = (behind, log.is_rotten());
@@ -206,7 +213,12 @@ impl ProducerState {
 
     /// As `Log::truncate`, which removes the snapshot. One that still holds is put back: without it all of the log is read,
     /// and producers whose records are deleted are forgotten.
-    pub(crate) async fn truncate(&self, log: &Log, to: Offset) -> Result<Offset, StorageError> {
+    pub(crate) async fn truncate(
+        &self,
+        log: &Log,
+        name: &str,
+        to: Offset,
+    ) -> Result<Offset, StorageError> {
         self.saved.until(|| (!self.saving.get()).then_some(())).await;
         let stored = log.load_beside(FILE).await.ok().flatten().filter(|_| !self.in_doubt.get());
         let end = log.truncate(to).await?;
@@ -214,7 +226,7 @@ impl ProducerState {
         if let Some(bytes) = stored.filter(holds)
             && let Err(error) = log.store_beside(FILE, &bytes).await
         {
-            warning!("partition {}: snapshot of producers not written: {error}", log.id());
+            warning!("Failed to write the producer snapshot.", partition = name, error = error);
         }
         Ok(end)
     }

@@ -1,8 +1,9 @@
-//! What a partition has refused for now, so that batches sent behind it are refused alike.
+//! Remembers temporarily rejected batches, so that the producer's later batches get the same error.
 //!
-//! A producer has up to five batches under way. If the first is refused, and the cause is over when the next comes, that one leaves a
-//! gap. Told so, librdkafka takes another epoch and sends all again as new, also what an earlier leader has stored (its issue 4953).
-//! And of a producer that is not known here it would be taken, ahead of the first.
+//! A producer has up to five batches in flight. If the first is rejected and the cause then clears,
+//! the next leaves a sequence gap. On that error librdkafka bumps its epoch and resends everything,
+//! even what an earlier leader stored (librdkafka issue 4953). If the producer is unknown here, the
+//! later batch would be appended out of order.
 
 use model::{ErrorCode, ProducerId};
 use runtime::clock::{self, Nanos};
@@ -23,7 +24,7 @@ struct Refusal {
     until: Nanos,
 }
 
-/// See the file's first line. The oldest first.
+/// A partition's recent temporary rejections, oldest first.
 #[derive(Default)]
 pub(crate) struct Refusals(RefCell<Vec<Refusal>>);
 

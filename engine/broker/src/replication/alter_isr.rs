@@ -1,4 +1,5 @@
-//! Who is in sync, as leaders on this shard propose it and the controller decides (KIP-497).
+//! Sends the ISR changes that this shard's leaders propose to the controller, which decides
+//! (KIP-497).
 
 use crate::cluster::{controllers, directories};
 use crate::observe::logging::warning_of;
@@ -49,7 +50,7 @@ pub(crate) async fn look_for_slow(shard: Rc<Shard>) {
             let Some(hosted) = shard.replica(id) else { continue };
             hosted.look_for_slow(&*shard);
             if hosted.gives_way() && directories::are_known(&shard.image()) {
-                hosted.complain("its disk holds up the other replicas: one of them is to lead");
+                hosted.complain("The leader's disk is slow; moving leadership to another replica.");
                 shard.membership.has_failed.set(true);
                 shard.membership.changed.notify();
             }
@@ -90,7 +91,11 @@ pub(crate) async fn propose_for_ever(shard: Rc<Shard>) {
                 }
             }
             Err(why) => {
-                warning_of!(None, "the controller is asked again who is in sync: {why}");
+                warning_of!(
+                    None,
+                    "Failed to send an ISR change to the controller; retrying.",
+                    error = why
+                );
                 connection = None;
                 controllers::forget(&shard);
                 timer::sleep(RETRY).await;

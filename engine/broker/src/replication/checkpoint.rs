@@ -1,4 +1,5 @@
-//! Notes how far this broker's replicas are committed, so that the next start need not wait for others to show that much.
+//! Checkpoints high watermarks, so that committed records are readable after a restart without
+//! waiting for other replicas.
 
 use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
@@ -26,7 +27,11 @@ pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
         if let Err(why) = &noted
             && !fails
         {
-            warning!("{why}; after a start records show once enough brokers are there again");
+            warning!(
+                "Failed to checkpoint high watermarks; after a restart, recent records stay \
+                 invisible until enough replicas are in the ISR.",
+                error = why
+            );
         }
         fails = noted.is_err();
     }

@@ -1,4 +1,4 @@
-//! Has this shard's replicas copied from their leaders, wherever those are.
+//! Runs a replica fetcher for each broker that leads partitions which this shard follows.
 
 use crate::cluster::controllers;
 use crate::replication::replica_fetcher::ReplicaFetcher;

@@ -1,4 +1,4 @@
-//! Followers that get records later than they could, because operators want room for clients (KIP-73).
+//! The leader side of replication throttling (KIP-73): delays records for throttled followers.
 
 use crate::fetch::shard_part::ShardPart;
 use crate::fetch::throttle::{self, At};

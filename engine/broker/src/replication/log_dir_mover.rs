@@ -1,6 +1,6 @@
-//! Moves partitions between the data directories of this broker (KIP-113), one of a shard at a time.
+//! Moves replicas between this broker's log directories (KIP-113), one at a time per shard.
 
-use crate::observe::logging::{error, info};
+use crate::observe::logging::{error, info, partition_name};
 use crate::shard::moves::Wanted;
 use crate::shard::shard::Shard;
 use metadata::alterations::MOVE_RATE;
@@ -77,7 +77,11 @@ async fn move_one(shard: &Shard, log: &Rc<Log>, wanted: &Wanted) {
     let (from, to) = (shard.logs.number_of(log), shard.node.dirs[wanted.to].path.display());
     match shard.logs.move_log(log, wanted.to, &goes_on, pace).await {
         Ok(true) => {
-            info!("partition {id} is in {to} now");
+            info!(
+                "Moved a replica to another log directory.",
+                partition = partition_name(&shard.image(), id),
+                dir = to
+            );
             shard.moves.done.set(shard.moves.done.get() + 1);
             shard.membership.changed.notify();
             shard.moves.untold.set(Some((id, from)));
@@ -86,8 +90,17 @@ async fn move_one(shard: &Shard, log: &Rc<Log>, wanted: &Wanted) {
             }
             shard.moves.untold.set(None);
         }
-        Ok(false) => info!("partition {id}: its move to {to} is given up"),
-        Err(why) => error!("partition {id} is not moved to {to}: {why}"),
+        Ok(false) => info!(
+            "Cancelled a move to another log directory.",
+            partition = partition_name(&shard.image(), id),
+            dir = to
+        ),
+        Err(why) => error!(
+            "Failed to move a replica to another log directory.",
+            partition = partition_name(&shard.image(), id),
+            dir = to,
+            error = why
+        ),
     }
 }
 

@@ -1,7 +1,7 @@
-//! Copies of what others lead: a shadow's of another cluster, and those of the replicas of this one.
+//! Replication: replica fetchers, ISR changes, repair and moves between log directories.
 //!
-//! In: who leads what, and where. Out: logs with the same batches at the same offsets, in the same epochs. Never: who is to
-//! have a copy; anything that the leader does not have.
+//! A replica has the same batches as its leader, at the same offsets and in the same epochs. Shadow
+//! brokers use the same fetcher. Replica placement belongs to the controller.
 
 pub(crate) mod alter_isr;
 pub(crate) mod checkpoint;

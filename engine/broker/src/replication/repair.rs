@@ -1,11 +1,13 @@
-//! Batches that have rotted here are asked of the other replicas, and written over.
+//! Repairs corrupt batches in place with data from other replicas.
 //!
-//! The partition is served meanwhile, but for those batches. Not so if it is `in_doubt`: what it knows of producers follows
-//! from them. It neither leads nor follows then; where nobody helps in time it is copied anew, or leads with what it has,
-//! and reads what was aborted once it is mended.
+//! The rest of the partition stays available, unless its producer state depends on those batches
+//! (`in_doubt`). Such a replica neither leads nor follows. If no repair succeeds in time, it is
+//! replicated from scratch, or it leads with what it has and rereads aborted transactions after the
+//! repair.
 //!
-//! Where nothing fits (compaction has left other batches, or a file has lost its end) the replica is given up: it is told as lost and
-//! stops fetching. If enough others are in sync it is copied anew a while later; else it is back as soon as another one leads.
+//! If no replica's batches fit (after compaction, or if a file lost its end), the replica is
+//! reported as lost and stops fetching. With a large enough ISR it is later replicated from
+//! scratch; otherwise it returns as soon as another replica leads.
 
 use crate::cluster::{directories, peers};
 use crate::observe::logging::{error, warning};
@@ -85,7 +87,7 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
             && is_had_by(shard, hosted, placed.leader).await
             && directories::is_spare(&shard.image(), id, me)
         {
-            resync::renew_if_spared(shard, id, &format!("cannot be mended ({why})")).await;
+            resync::renew_if_spared(shard, id, &format!("the repair failed: {why}")).await;
         }
         return give_up(shard, hosted, false);
     }
@@ -96,8 +98,12 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
         Err(_) if !is_late && !others.is_empty() => {}
         Err(why) if !hosted.is_in_doubt() => {
             error!(
-                "partition {id} is damaged: {why}; it is copied anew once two other replicas are in sync and have that \
-                 place; if one is to do, stop this broker and remove the partition's directory"
+                "The replica is corrupt and cannot be repaired in place. It will be replicated \
+                 from scratch once two other in-sync replicas have the affected records. To rely \
+                 on only one, stop this broker and remove the partition's directory.",
+                partition = hosted.name,
+                directory = id,
+                error = why
             );
             for other in placed().map_or(Vec::new(), |placed| placed.in_sync.to_vec()) {
                 if may_go(shard, hosted) && is_had_by(shard, hosted, other).await {
@@ -115,7 +121,7 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
             let leader = placed().map_or(me, |placed| placed.leader);
             let given = peers::fetch(shard, leader, id, from.unwrap_or_default()).await;
             if matches!(given, Ok(_) | Err(ErrorCode::OffsetOutOfRange)) && !hosted.is_closing() {
-                resync::renew_if_spared(shard, id, &format!("is damaged ({why})")).await;
+                resync::renew_if_spared(shard, id, &format!("the log is corrupt: {why}")).await;
             }
         }
     }
@@ -152,13 +158,17 @@ async fn mend(shard: &Shard, hosted: &HostedPartition, others: &[BrokerId]) -> R
     let mut before = None;
     while let Some(from) = hosted.log.rotten_from().await.map_err(|error| error.to_string())? {
         if before.replace(from) == Some(from) {
-            return Err(format!("the disk does not keep what is written at offset {from}"));
+            return Err(format!(
+                "the data at offset {from} is still corrupt after it was rewritten"
+            ));
         }
         let mut taken = Err("there is no other replica".to_owned());
         for &other in others {
             if taken.is_err() {
                 taken = take(shard, hosted, other, from).await;
-                taken = taken.map_err(|why| format!("offset {from}, from broker {other}: {why}"));
+                taken = taken.map_err(|why| {
+                    format!("cannot repair offset {from} from broker {other}: {why}")
+                });
             }
         }
         taken?;
@@ -186,17 +196,23 @@ async fn take(
             Refilled::Bytes(bytes) => {
                 shard.node.cluster.refilled_bytes.fetch_add(bytes, Ordering::Relaxed);
                 warning!(
-                    "partition {}: {bytes} bytes at offset {from} had rotted, and are those of broker {other} now; \
-                     look after this disk",
-                    hosted.id
+                    "Repaired corrupt data from another replica; check this disk.",
+                    partition = hosted.name,
+                    offset = from,
+                    bytes = bytes,
+                    source_broker = other
                 );
                 return Ok(());
             }
             Refilled::Lacks(lacked) if lacked > next => next = lacked,
-            Refilled::Lacks(_) => return Err("it is not committed there".to_owned()),
-            Refilled::Unfit => return Err("its batches are not those that were here".to_owned()),
-            Refilled::Later => return Err("the place is being written".to_owned()),
+            Refilled::Lacks(_) => {
+                return Err("the offset is not committed on that replica".to_owned());
+            }
+            Refilled::Unfit => {
+                return Err("that replica's batches do not match the corrupt range".to_owned());
+            }
+            Refilled::Later => return Err("a write to the corrupt range is in progress".to_owned()),
         }
     }
-    Err(format!("more than {BYTES_MAX} bytes in a row are damaged"))
+    Err(format!("more than {BYTES_MAX} consecutive bytes are corrupt"))
 }

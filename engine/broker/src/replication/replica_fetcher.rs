@@ -1,11 +1,13 @@
-//! Copies what one broker leads: asks it, and does what `partition::Follower` makes of the answers.
+//! The replica fetcher: fetches from one leader and carries out the decisions of
+//! `partition::Follower`.
 //!
-//! What is copied counts once it is durable here. Where the source lost the end of a log (an unclean election, a power
-//! cut), the copy gives it up, too. A copy of another cluster never gives up much: it may be all that is left.
+//! Records count as replicated once they are durable here. If the leader lost the end of its log
+//! (unclean election, power failure), the replica truncates to match. A shadow limits such
+//! truncation, because it may hold the only remaining data.
 
 use crate::cluster::peers;
 use crate::fetch::throttle::{self, At};
-use crate::observe::logging::{error, warning, warning_of};
+use crate::observe::logging::{error, event, warning, warning_of};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::replicated::now_ms;
 use crate::replication::checkpoint;
@@ -60,7 +62,7 @@ const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
 /// That a broker cannot be reached is told so often.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// What was appended, and is not known to be durable.
+/// Fetched records that were appended but are not yet known to be durable.
 struct Taken {
     id: TopicPartition,
     hosted: Rc<HostedPartition>,
@@ -81,14 +83,14 @@ impl Taken {
     }
 }
 
-/// What a fetch came to.
+/// The outcome of one fetch request.
 enum Answer {
     Came(SharedBytes),
     /// There are partitions to copy that it did not name.
     GivenUp,
 }
 
-/// See the file's first line.
+/// Replicates this shard's partitions from one source broker over one connection.
 pub(crate) struct ReplicaFetcher {
     shard: Rc<Shard>,
     view: Rc<View>,
@@ -155,7 +157,12 @@ impl ReplicaFetcher {
             // A broker that is away is told of now and then.
             if !is_over && !shard.stopping.get() && (was_there || clock::now() >= tell_at) {
                 tell_at = clock::now() + TELL_EVERY;
-                warning_of!(None, "copying from broker {broker} begins anew: {why}");
+                warning_of!(
+                    None,
+                    "The replica fetcher is reconnecting.",
+                    source_broker = broker,
+                    reason = why
+                );
             }
             timer::sleep(Duration::from_millis(manner.rests_ms())).await;
         }
@@ -173,7 +180,9 @@ impl ReplicaFetcher {
             let is_there =
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
             if !is_there || self.shard.stopping.get() || self.connection.is_due_for_renewal() {
-                return "its time is over".to_owned();
+                return "the source's address changed, reauthentication is due, or this broker is \
+                     stopping"
+                    .to_owned();
             }
             let on_silence = || forget_lags(&shard, &view, broker);
             if let Err(why) = source_view::or_silence(&shard, pin!(self.fetch()), on_silence).await
@@ -330,20 +339,24 @@ impl ReplicaFetcher {
         let done = match mend {
             Mend::Cut(common) => self.cut(one, common).await,
             Mend::Keep(common) => Err(format!(
-                "the source has nothing from offset {common} on, and this copy has records up to {end}: they are kept, and \
-                 nothing is copied there; to copy it anew, give the broker an empty directory"
+                "the source has no records from offset {common} on, but the shadow has records up \
+                 to {end} and keeps them; to replicate from scratch, give the broker an empty \
+                 directory"
             )),
             Mend::BeginAnew => {
                 warning!(
-                    "{name}: its leader has nothing of what is here, {start} to {end}: it is copied anew"
+                    "The leader has none of this replica's records; replicating from scratch.",
+                    partition = name,
+                    log_start_offset = start,
+                    log_end_offset = end
                 );
                 let renewed = resync::renew(&self.shard, one.id, one.leader_epoch).await;
-                renewed.map_err(|why| format!("it cannot be begun anew: {why}"))
+                renewed.map_err(|why| format!("the replica cannot be recreated: {why}"))
             }
             Mend::Rest => Ok(()),
         };
         if let Err(why) = &done {
-            error!("{name}: {why}");
+            error!("Replication of the partition is paused.", partition = name, error = why);
         }
         self.follower.on_mended(one.id, mend, done.is_err(), now_ms());
     }
@@ -354,13 +367,19 @@ impl ReplicaFetcher {
         if self.manner == Manner::Client {
             let lost = one.hosted.log.log_end().since(common);
             warning!(
-                "{name}: its leader lost the records from {common} on; the copy gives up its {lost}, too"
+                "The source's leader lost records; truncating the shadow to match.",
+                partition = name,
+                offset = common,
+                records = lost
             );
         } else if common < committed {
             let lost = committed.since(common);
             error!(
-                "{name}: its leader lacks {lost} committed records from {common} on, and the copy gives them up, too: only \
-                 an unclean election is a good reason for that"
+                "Truncating committed records that the leader does not have. This is expected \
+                 only after an unclean leader election.",
+                partition = name,
+                offset = common,
+                records = lost
             );
             self.shard.node.cluster.given_up_records.fetch_add(lost as usize, Ordering::Relaxed);
         }
@@ -372,16 +391,19 @@ impl ReplicaFetcher {
         }
         if self.manner == Manner::Replica && common < committed {
             let noted = self.shard.call(0, async |shard| checkpoint::note(&shard).await).await;
-            noted.unwrap_or_else(|why| error!("{name}: {why}"));
+            noted.unwrap_or_else(|why| {
+                error!("Failed to checkpoint high watermarks.", partition = name, error = why)
+            });
         }
-        cut.map(drop).map_err(|why| format!("its end cannot be cut off: {why}"))
+        cut.map(drop).map_err(|why| format!("the log cannot be truncated: {why}"))
     }
 
     fn on_error(&mut self, one: &Wanted, error: ErrorCode) {
         self.rest(one.id);
         self.view.look_again();
         if !error.is_retriable() {
-            one.hosted.complain(&format!("{} is not copied: {}", one.name(), error.name()));
+            one.hosted
+                .complain(&event!("The leader rejected a replica fetch.", error = error.name()));
         }
     }
 
@@ -575,7 +597,7 @@ impl ReplicaFetcher {
                 match timer::before(Some(clock::now() + patience), &mut received).await {
                     Some(answer) => return answer.map(Answer::Came),
                     None if socket.receives() != before => {}
-                    None => return Err(format!("no answer within {patience:?}")),
+                    None => return Err(format!("no response within {patience:?}")),
                 }
             }
         };
@@ -646,7 +668,7 @@ impl ReplicaFetcher {
                 match self.follower.on_batch(one.position(), batch, Offset(part.high_watermark)) {
                     Take::Known => Ok(()),
                     Take::Damaged => {
-                        hosted.complain(&format!("a batch at offset {base} came damaged"));
+                        hosted.complain(&event!("Fetched a corrupt batch.", offset = base));
                         Err(ErrorCode::CorruptMessage)
                     }
                     Take::Later => Err(ErrorCode::FencedLeaderEpoch),

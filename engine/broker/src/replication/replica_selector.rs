@@ -1,4 +1,5 @@
-//! Consumers that read from followers (KIP-392): who is sent to which, and what a follower says to them.
+//! Fetching from followers (KIP-392): selects the preferred read replica and defines a follower's
+//! responses to consumers.
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;

@@ -1,8 +1,9 @@
-//! Replicas that cannot go on from what they have: it is given up as a whole, and copied anew.
+//! Discards an unusable replica and replicates it from scratch.
 //!
-//! Their disk was replaced, or what is on it is damaged; or their leader has lost more than they could cut off.
+//! This is needed after a disk replacement, after irreparable corruption, or when the leader has
+//! lost more than the follower can truncate.
 
-use crate::observe::logging::{error, warning};
+use crate::observe::logging::{error, partition_name, warning};
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
@@ -27,11 +28,13 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
                 let id = refusal.id;
                 if refusal.is_nowhere() && is_to_lead_empty(&image, id, shard.node.id()) {
                     warning!(
-                        "partition {id}, whose disk is gone, begins empty: it was elected uncleanly"
+                        "The partition restarts empty after a lost disk and an unclean leader \
+                         election.",
+                        partition = partition_name(&shard.image(), id)
                     );
                     try_to_renew(&shard, id).await;
                 } else if is_lost(&refusal.error) {
-                    renew_if_spared(&shard, id, "could not be opened").await;
+                    renew_if_spared(&shard, id, "the log could not be opened").await;
                 }
             }
             for id in shard.membership.given_up.take() {
@@ -49,13 +52,22 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
 /// Has a replica copied anew if its leader does not count on it. It must not be fetching: it might be about to be in sync.
 pub(crate) async fn renew_if_spared(shard: &Rc<Shard>, id: TopicPartition, which: &str) {
     let Some(leader) = leader_with_all(shard, &shard.image(), id) else { return };
-    warning!("partition {id}, which {which}, is copied anew from broker {leader}");
+    warning!(
+        "Discarding the replica and replicating from scratch.",
+        partition = partition_name(&shard.image(), id),
+        leader = leader,
+        reason = which
+    );
     try_to_renew(shard, id).await;
 }
 
 async fn try_to_renew(shard: &Rc<Shard>, id: TopicPartition) {
     if let Err(why) = renew(shard, id, None).await {
-        error!("partition {id} cannot be begun anew, trying again: {why}");
+        error!(
+            "Failed to recreate the replica; retrying.",
+            partition = partition_name(&shard.image(), id),
+            error = why
+        );
     }
 }
 
@@ -79,8 +91,9 @@ fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> 
     let me = shard.node.id();
     if placed.eligible.contains(&me) {
         warning!(
-            "partition {id} is damaged here, and this broker may be elected for it: it is copied anew once enough others \
-             are in sync, or after a restart of this one"
+            "The replica is corrupt but is an eligible leader replica. It will be replicated from \
+             scratch once the ISR is large enough, or after this broker restarts.",
+            partition = partition_name(image, id)
         );
         return None;
     }

@@ -1,4 +1,4 @@
-//! What a copier has asked its source for. In a fetch session (KIP-227) the source remembers it, and only changes are sent.
+//! The replica fetcher's side of a fetch session (KIP-227).
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::replication::source::Source;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use wire::fetch::next_session_epoch;
 
-/// A partition to copy.
+/// A partition that the fetcher replicates.
 pub(crate) struct Wanted {
     pub(crate) id: TopicPartition,
     pub(crate) topic: TopicName,
@@ -57,14 +57,14 @@ pub(crate) struct Asked {
     pub(crate) at: Position,
 }
 
-/// What a request names.
+/// The partitions that the next fetch request adds, updates or removes.
 #[derive(Default)]
 pub(crate) struct Changes {
     pub(crate) asked: Vec<Rc<Asked>>,
     pub(crate) forgotten: Vec<TopicPartition>,
 }
 
-/// See the file's first line.
+/// The fetcher's record of what the leader's session holds, so that requests carry only changes.
 #[derive(Default)]
 pub(crate) struct Session {
     /// 0: the source has given none.

@@ -1,9 +1,9 @@
-//! Where copies come from: brokers, topics with their ids, who leads each partition.
+//! The metadata of a replication source: its brokers, topics and partition leaders.
 
 use model::{LeaderEpoch, TopicId, TopicName};
 use std::collections::BTreeMap;
 
-/// A partition at the source.
+/// A partition's metadata in the source cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SourcePartition {
     /// -1: nobody at the moment.
@@ -11,7 +11,7 @@ pub(crate) struct SourcePartition {
     pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
 
-/// A topic at the source.
+/// A topic's metadata in the source cluster.
 #[derive(Debug)]
 pub(crate) struct SourceTopic {
     pub(crate) name: TopicName,
@@ -19,7 +19,7 @@ pub(crate) struct SourceTopic {
     pub(crate) partitions: BTreeMap<i32, SourcePartition>,
 }
 
-/// What was seen of the source last.
+/// The latest known metadata of the source cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Source {
     pub(crate) cluster_id: String,

@@ -1,4 +1,4 @@
-//! What a shard knows of the source of its copies, shared by those who copy from there.
+//! The state that a shard's replica fetchers share about their source cluster.
 
 use crate::replication::session::Wanted;
 use crate::replication::source::Source;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// A shadow that has heard nothing for so long does not know any more what it lacks.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// What a shard knows of the source, for those who copy from it.
+/// A shard's view of the source cluster. All its fetchers share it, so one refresh serves them all.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) source: RefCell<Rc<Source>>,

@@ -1,4 +1,4 @@
-//! A shard's listeners, and the connections that they let in.
+//! Accepts connections on a shard's listeners and enforces the connection limits.
 
 use crate::api::dispatch::start as start_request;
 use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
 
-/// See the file's first line.
+/// The owner of a shard's listeners and connections. It tracks them so that it can close them.
 pub(crate) struct Acceptor {
     listeners: Vec<Listener>,
     peers: RefCell<BTreeMap<u64, Peer>>,
@@ -147,8 +147,9 @@ impl Acceptor {
                     let address = peer.socket.peer_address();
                     warning_of!(
                         address,
-                        "a connection is closed: it has not read its answer for {UNREAD_TURNS} s while others wait for \
-                         its memory"
+                        "Closed a connection that did not read its response while others waited \
+                         for memory.",
+                        unread_seconds = UNREAD_TURNS
                     );
                     peer.socket.shutdown();
                 }
@@ -178,9 +179,10 @@ async fn until_place(
         if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
             told_at = Some(now);
             warning!(
-                "{limit} connections are open, as many as may be: others wait until one of them is closed; \
-                 max.connections and the limit of open files (`ulimit -n`) decide listener={}",
-                config.listeners[listener].name
+                "The connection limit is reached, so new connections wait; raise max.connections \
+                 or the open file limit (`ulimit -n`).",
+                limit = limit,
+                listener = config.listeners[listener].name
             );
         }
         if shard.stopping.get() {
@@ -204,7 +206,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         let ip = address.expect("looked at above").ip();
                         warning_of!(
                             address,
-                            "a connection from {ip} is closed: it has max.connections.per.ip"
+                            "Rejected a connection over max.connections.per.ip.",
+                            peer = ip
                         );
                         continue;
                     }
@@ -238,7 +241,12 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                         Err(why) => {
                             let from = address.map_or("?".to_owned(), |at| at.to_string());
                             if let Some(why) = why {
-                                warning_of!(address, "connection from {from} closed: {why}");
+                                warning_of!(
+                                    address,
+                                    "Closed a connection.",
+                                    peer = from,
+                                    reason = why
+                                );
                             }
                             acceptor.peers.borrow_mut().remove(&number);
                         }
@@ -249,7 +257,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => break,
             Err(error) => {
                 // Out of descriptors, most likely: others may close theirs.
-                warning_of!(None, "cannot accept a connection: {error}");
+                warning_of!(None, "Failed to accept a connection.", error = error);
                 timer::sleep(Duration::from_millis(100)).await;
             }
         }

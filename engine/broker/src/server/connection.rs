@@ -1,12 +1,13 @@
-//! One client's connection: frames in, responses out in request order.
+//! One client connection: reads request frames and writes responses in request order.
 //!
-//! A request starts as soon as it is read, in order, so that appends to a partition keep their
-//! order; its answer is awaited behind those before it. At most `IN_FLIGHT_MAX` requests wait, and none
-//! begins while a client leaves much unread: what it sends then waits in its socket.
+//! Requests start in the order of arrival, which preserves the order of appends. At most
+//! `IN_FLIGHT_MAX` are in flight. None starts while the client leaves many response bytes unread,
+//! so backpressure reaches its socket.
 
 use crate::network::handoff::{ClientConnection, Wanted};
 use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, RequestPrincipal};
+use crate::observe::logging::warning_of;
 use crate::observe::stages::Stage;
 use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
@@ -49,7 +50,7 @@ const LARGE_LOOK: Duration = Duration::from_secs(4);
 /// Responses sent together hold at most about this many pieces.
 const SEND_PIECES_MAX: usize = 256;
 
-/// A started request; its box is used again for later ones.
+/// A request in progress. Its allocation is reused for later requests.
 struct InFlight<F> {
     future: Pin<Box<Option<F>>>,
     outcome: Option<Outcome>,
@@ -80,7 +81,7 @@ struct Pipeline<F> {
     has_sent: Cell<bool>,
 }
 
-/// Says where a request wants its connection.
+/// A function that selects the preferred shard for a request's connection.
 pub(crate) type Steer = fn(&Shard, ApiKey, &Request) -> Wanted;
 
 /// Serves a connection until either side ends it, or it is to go on at another shard: then says where. `start` is what begins
@@ -144,12 +145,12 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     buffer.retire(&mut shard.receive_pool.borrow_mut());
     if let Err(why) = ended {
         let name = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
-        crate::observe::logging::warning_of!(peer, "connection from {name} closed: {why}");
+        warning_of!(peer, "Closed a connection.", peer = name, reason = why);
     }
     leaves
 }
 
-/// The side of a connection that reads.
+/// The read half of a connection, which authenticates the client and starts its requests.
 struct Reading<'a, F, S> {
     shard: &'a Rc<Shard>,
     listener: u16,
@@ -286,7 +287,7 @@ where
                     &self.shard.node.config.listener_security[usize::from(self.listener)];
                 timer::sleep(listener_security.refuses_after).await;
                 self.pipeline.answer(frame);
-                self.pipeline.push(Outcome::Close(format!("not logged in: {why}")));
+                self.pipeline.push(Outcome::Close(format!("authentication failed: {why}")));
                 // The side that answers ends the connection.
                 std::future::pending::<()>().await;
             }
@@ -359,7 +360,7 @@ where
     /// Whether a large request comes as fast as is expected of it.
     fn check_pace(&mut self, wanted: usize) -> Result<(), String> {
         match self.large.as_mut().and_then(|large| large.is_too_slow(self.shard)) {
-            Some(why) => Err(format!("{why} of a request of {wanted} bytes")),
+            Some(why) => Err(format!("a request of {wanted} bytes arrived too slowly: {why}")),
             None => Ok(()),
         }
     }
@@ -425,7 +426,8 @@ async fn until_room<F>(
         if is_large && clock::now() >= until {
             let seconds = LARGE_STALLS_MAX.as_secs();
             return Err(format!(
-                "a large request waited {seconds} s for those before it, and kept its memory from others"
+                "a large request held memory that other connections needed while it waited \
+                 {seconds} s for earlier requests"
             ));
         }
     }
@@ -451,7 +453,7 @@ async fn while_connected<T>(socket: &Socket, future: impl Future<Output = T>) ->
     }
 }
 
-/// A request that does not fit a receive chunk, while it comes.
+/// The progress of receiving a request that is larger than a receive chunk.
 struct Large {
     held: Held,
     came_at: Nanos,
@@ -475,7 +477,7 @@ impl Large {
     fn is_too_slow(&mut self, shard: &Shard) -> Option<String> {
         let now = clock::now();
         if now >= self.came_at + LARGE_STALLS_MAX {
-            return Some(format!("nothing more in {} s", LARGE_STALLS_MAX.as_secs()));
+            return Some(format!("no data for {} s", LARGE_STALLS_MAX.as_secs()));
         }
         if now < self.looked_at + LARGE_LOOK {
             return None;
@@ -484,7 +486,12 @@ impl Large {
         let (bytes, least) = (self.bytes, LARGE_RATE_MIN * ms / 1000);
         (self.looked_at, self.bytes) = (now, 0);
         let is_slow = bytes < least && shard.request_memory.receiving.has_waiters();
-        is_slow.then(|| format!("{bytes} bytes in {ms} ms while others wait for its memory, at least {least} are expected,"))
+        is_slow.then(|| {
+            format!(
+                "{bytes} bytes in {ms} ms, but at least {least} are required while other requests \
+             wait for memory"
+            )
+        })
     }
 }
 

@@ -1,8 +1,9 @@
-//! The controller that runs in this process, on a thread of its own: it waits for no record, and no record for it.
+//! Runs the controller on a dedicated thread, so that metadata and client traffic never block each
+//! other.
 
 use crate::config::listeners::Endpoint;
 use crate::config::{Config, ControllerConfig};
-use crate::observe::logging::{info, line, warning_of};
+use crate::observe::logging::{limited, line};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
 use metadata::security::SecurityMetadata;
@@ -14,10 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+/// The component of log lines from the `quorum` crate.
+const COMPONENT: &str = "controller";
+
 /// Whether it goes on is looked at so often.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// See the file's first line.
+/// The handle with which the server observes and stops the controller thread.
 pub(crate) struct EmbeddedController {
     handle: Arc<Handle>,
     thread: RunningThread,
@@ -64,8 +68,10 @@ fn settings(
             session_ms: here.session_ms,
             balance_every_ms: here.balance_every_ms,
         },
-        tell: Arc::new(|is_warning, text| line(if is_warning { "WARN" } else { "INFO" }, text)),
-        complain: |text| warning_of!(None, "{text}"),
+        tell: Arc::new(|is_warning, text| {
+            line(if is_warning { "WARN" } else { "INFO" }, COMPONENT, text)
+        }),
+        complain: |text| limited("WARN", COMPONENT, COMPONENT, None, || text.to_owned()),
     }
 }
 
@@ -100,7 +106,7 @@ impl EmbeddedController {
     pub(crate) async fn stop(self) {
         self.handle.stop.store(true, Ordering::Relaxed);
         self.thread.join().await;
-        info!("the controller has stopped");
+        line("INFO", COMPONENT, "The controller has stopped.");
     }
 }
 
@@ -108,7 +114,7 @@ impl EmbeddedController {
 pub(crate) async fn until_failed(handle: &Handle) -> String {
     loop {
         if let Some(why) = handle.failure.get() {
-            return format!("the controller ended: {why}");
+            return format!("the controller failed: {why}");
         }
         timer::sleep(LOOK_EVERY).await;
     }

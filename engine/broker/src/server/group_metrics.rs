@@ -1,6 +1,8 @@
-//! The page of groups for Prometheus: each shard is asked for what it coordinates and leads, and rests meanwhile.
+//! The `/metrics/groups` page. Each shard adds its groups and partitions, and yields regularly so
+//! that clients are not delayed.
 
 use crate::coordinators::groups::GroupLog;
+use crate::observe::metrics::put_header;
 use crate::partitions::hosted_partition::Role;
 use crate::shard::shard::Shard;
 use coordinator::GroupFigures;
@@ -15,27 +17,27 @@ use wire::messages::{ListGroupsRequest, ListedGroup};
 /// Clients choose how many groups there are and how long their names: what is beyond this is counted, not told.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Name and help. Counters end in `_total`.
-type Family = (&'static str, &'static str);
+/// The name of a metric in `METRICS`.
+type Family = &'static str;
 
-const END: Family = ("weir_partition_end_offset", "HighWatermark of a partition that is led here.");
-const MEMBERS: Family = ("weir_group_members", "Members of a group.");
-const EPOCH: Family = ("weir_group_epoch", "Epoch or generation: each rebalance raises it.");
-const OFFSET: Family = ("weir_group_offset", "Committed offset; of a share group its start.");
-const LAG: Family = ("weir_group_lag_records", "From there to the end, if that is known here.");
-const IN_FLIGHT: Family = ("weir_share_in_flight_records", "Records that members work on.");
-const DELIVERED: Family = ("weir_share_delivered_total", "Records given to members, each try.");
-const ACCEPTED: Family = ("weir_share_accepted_total", "Records that members have done.");
-const RELEASED: Family = ("weir_share_released_total", "Records given back for another try.");
-const REJECTED: Family = ("weir_share_rejected_total", "Records given back for good.");
-const LEFT_OUT: Family = ("weir_group_samples_left_out", "Samples that this page has no room for.");
+const END: Family = "weir_partition_end_offset";
+const MEMBERS: Family = "weir_group_members";
+const EPOCH: Family = "weir_group_epoch";
+const OFFSET: Family = "weir_group_offset";
+const LAG: Family = "weir_group_lag_records";
+const IN_FLIGHT: Family = "weir_share_in_flight_records";
+const DELIVERED: Family = "weir_share_delivered_total";
+const ACCEPTED: Family = "weir_share_accepted_total";
+const RELEASED: Family = "weir_share_released_total";
+const REJECTED: Family = "weir_share_rejected_total";
+const LEFT_OUT: Family = "weir_group_samples_left_out";
 
 /// A text as the value of a label.
 pub(crate) fn label(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// What is told so far; it goes from shard to shard.
+/// The samples collected so far. The page moves from shard to shard, and its size is bounded.
 #[derive(Default)]
 struct Page {
     samples: BTreeMap<Family, String>,
@@ -53,11 +55,11 @@ pub(crate) async fn page(shard: &Rc<Shard>) -> String {
     for to in 0..shard.mailbox.shards() {
         page = shard.call(to, async |owner| page.with_groups(&owner).await).await;
     }
-    page.samples.insert(LEFT_OUT, format!("{} {}\n", LEFT_OUT.0, page.left_out));
+    page.samples.insert(LEFT_OUT, format!("{LEFT_OUT} {}\n", page.left_out));
     let mut out = String::new();
-    for ((name, about), samples) in page.samples {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let _ = write!(out, "# HELP {name} {about}\n# TYPE {name} {kind}\n{samples}");
+    for (name, samples) in page.samples {
+        put_header(&mut out, name);
+        out.push_str(&samples);
     }
     out
 }
@@ -75,7 +77,7 @@ impl Page {
         }
         let samples = self.samples.entry(family).or_default();
         let (before, comma) = (samples.len(), if second.is_empty() { "" } else { "," });
-        let _ = writeln!(samples, "{}{{{first}{comma}{second}}} {value}", family.0);
+        let _ = writeln!(samples, "{family}{{{first}{comma}{second}}} {value}");
         self.bytes += samples.len() - before;
     }
 

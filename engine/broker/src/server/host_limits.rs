@@ -26,7 +26,7 @@ pub(crate) fn shard_thread(shard: usize) -> String {
     format!("weir-shard-{shard}")
 }
 
-/// What a broker has of the machine it runs on, and of whoever runs it.
+/// The resources that the host, real or simulated, provides to a broker.
 pub struct HostResources {
     /// Threads that serve.
     pub shards: usize,
@@ -74,8 +74,10 @@ impl HostResources {
         config.warnings.iter().for_each(|text| warning!("{text}"));
         if open_files < LIMIT_IS_LOW {
             warning!(
-                "only {open_files} files may be open, half of them logs: with more partitions than that files are \
-             opened and closed for each write; raise the limit with `ulimit -n 65536` (systemd: LimitNOFILE)"
+                "The open file limit is low. Logs may use half of it, and additional partitions \
+                 reopen their files for each write; raise it with `ulimit -n 65536` (systemd: \
+                 LimitNOFILE).",
+                limit = open_files
             );
         }
         if is_broker {
@@ -179,8 +181,9 @@ fn memory_dir(setting: &TailShared) -> Option<PathBuf> {
         TailShared::Auto if !process::is_contained() => Some(PathBuf::from(MEMORY_DIR)),
         TailShared::Auto => {
             info!(
-                "acks=1 waits for the disk's writes: in a container {MEMORY_DIR} may end with the broker; name a tmpfs that \
-                 outlives it in weir.tail.shared"
+                "Writes with acks=1 wait for the disk: a container's {MEMORY_DIR} may not \
+                 outlive the broker. To avoid the wait, set weir.tail.shared to a tmpfs that \
+                 does."
             );
             None
         }

@@ -4,11 +4,11 @@ use crate::cluster::member::Member;
 use crate::cluster::rollback_guard;
 use crate::cluster::{directories, forward, overridden, producer_ids, registration};
 use crate::metadata::metadata_listener;
+use crate::observe::logging::{info, warning};
 use crate::replication::alter_isr;
 use crate::replication::fetcher_manager;
 use crate::server::embedded_controller;
 
-use crate::observe::logging::{info, warning};
 use crate::replication::checkpoint;
 use crate::replication::repair;
 use crate::replication::resync;
@@ -44,7 +44,7 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
     member.until(|member| member.is_caught_up.get()).await?;
     // A power cut may have taken records that were committed: what comes in their place is not, yet.
     if let Err(why) = checkpoint::note(shard).await {
-        warning!("{why}");
+        warning!("Failed to checkpoint high watermarks.", error = why);
     }
     Ok(member)
 }
@@ -56,14 +56,22 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
 pub(crate) async fn until_unfenced(shard: &Shard, member: &Member) -> Result<(), String> {
     if shard.node.stays_fenced() {
         let (id, cluster_id) = (shard.node.id(), shard.node.cluster_id());
-        info!("broker {id} of cluster {cluster_id} is a shadow: it copies, and never leads");
+        info!(
+            "The broker is in shadow mode: it replicates but stays fenced.",
+            broker = id,
+            cluster_id = cluster_id
+        );
         return Ok(());
     }
     member.until(|member| member.is_unfenced.get()).await?;
     overridden::reconcile(shard).await;
     // It leads by then what nobody else can lead: clients find it ready.
     forward::catch_up(shard).await;
-    info!("broker {} of cluster {} serves", shard.node.id(), shard.node.cluster_id());
+    info!(
+        "The broker is unfenced and serves clients.",
+        broker = shard.node.id(),
+        cluster_id = shard.node.cluster_id()
+    );
     Ok(())
 }
 

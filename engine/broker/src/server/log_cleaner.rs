@@ -1,16 +1,14 @@
-//! Compaction of a shard's partitions, one at a time, the dirtiest first, for ever.
+//! The log cleaner: compacts a shard's partitions one at a time, the dirtiest first.
 
-use crate::observe::logging::{info, warning};
+use crate::observe::logging::{event, info, warning};
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use metadata::effective_config::CompactionRules;
-use metadata::image::TopicImage;
 use model::Offset;
 use runtime::{clock, timer};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 use storage::{AbortedSpan, CompactionPlan, Dirt};
 
@@ -32,19 +30,17 @@ pub(crate) async fn look_after(shard: Rc<Shard>) {
     let every = Duration::from_millis(shard.node.config.cleaner_backoff_ms);
     loop {
         timer::sleep(every).await;
-        while let Some((hosted, topic, rules)) = dirtiest(&shard).await {
-            if !compact(&shard, &hosted, &topic.name, rules).await {
+        while let Some((hosted, rules)) = dirtiest(&shard).await {
+            if !compact(&shard, &hosted, rules).await {
                 break;
             }
         }
     }
 }
 
-async fn dirtiest(
-    shard: &Rc<Shard>,
-) -> Option<(Rc<HostedPartition>, Arc<TopicImage>, CompactionRules)> {
+async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionRules)> {
     let now_ms = clock::unix_ms();
-    let mut found: Option<(f64, _, _, _)> = None;
+    let mut found: Option<(f64, _, _)> = None;
     for hosted in shard.all_hosted() {
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
@@ -63,13 +59,15 @@ async fn dirtiest(
                 if let Some(urgency) = urgency
                     && found.as_ref().is_none_or(|(most, ..)| urgency > *most)
                 {
-                    found = Some((urgency, Rc::clone(&hosted), Arc::clone(topic), rules));
+                    found = Some((urgency, Rc::clone(&hosted), rules));
                 }
             }
-            Err(error) => hosted.complain(&format!("what to compact is not known: {error}")),
+            Err(error) => {
+                hosted.complain(&event!("Failed to compute the dirty ratio.", error = error))
+            }
         }
     }
-    found.map(|(_, hosted, topic, rules)| (hosted, topic, rules))
+    found.map(|(_, hosted, rules)| (hosted, rules))
 }
 
 /// Below it every record is known to be committed, or aborted: only the first kind may take the place of another.
@@ -90,12 +88,7 @@ fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
 }
 
 /// Compacts one log. False: the shard stops.
-async fn compact(
-    shard: &Rc<Shard>,
-    hosted: &Rc<HostedPartition>,
-    topic: &str,
-    rules: CompactionRules,
-) -> bool {
+async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: CompactionRules) -> bool {
     let began = clock::now();
     let stops = || hosted.is_closing() || shard.stopping.get();
     let (last_batches, aborted) = {
@@ -138,19 +131,19 @@ async fn compact(
         }
         Ok(done) => {
             info!(
-                "partition {} of {topic}: compacted up to offset {}: {} KB are {} KB, in {} ms",
-                hosted.id.partition,
-                done.cleaned_to,
-                done.bytes_before / 1024,
-                done.bytes_after / 1024,
-                clock::now().since(began) / 1_000_000
+                "Compacted the log.",
+                partition = hosted.name,
+                cleaned_to_offset = done.cleaned_to,
+                bytes_before = done.bytes_before,
+                bytes_after = done.bytes_after,
+                elapsed_ms = clock::now().since(began) / 1_000_000
             );
             true
         }
         Err(error) => {
             // A topic that is being deleted takes its files away.
             if !hosted.is_closing() {
-                warning!("partition {}: compaction failed: {error}", hosted.id);
+                warning!("Log compaction failed.", partition = hosted.name, error = error);
                 hosted.rest_compaction();
             }
             true

@@ -41,13 +41,17 @@ pub(crate) async fn report(shard: &Rc<Shard>, catalog: &Catalog, left: &LeftTail
     }
     ends.sort_unstable();
     warning!(
-        "the broker did not shut down cleanly, and its shared-memory tail is gone (after a reboot, a container restart \
-         or systemd's RemoveIPC=yes): records that it acknowledged with acks=1 in its last second may be lost. Records \
-         acknowledged with acks=all are intact unless their topic sets weir.durability=os or memory"
+        "The broker did not shut down cleanly, and its shared-memory tail is gone (after a \
+         reboot, a container restart or systemd's RemoveIPC=yes): records that it acknowledged \
+         with acks=1 in its last second may be lost. Records acknowledged with acks=all are \
+         intact unless their topic sets weir.durability=os or memory."
     );
     for part in ends.chunks(PARTITIONS_PER_LINE) {
         let listed: Vec<String> =
             part.iter().map(|(topic, index, end)| format!("{topic}-{index}@{end}")).collect();
-        warning!("acks=1 records from these offsets on may be lost: {}", listed.join(" "));
+        warning!(
+            "Records with acks=1 from these offsets on may be lost.",
+            partitions = listed.join(" ")
+        );
     }
 }

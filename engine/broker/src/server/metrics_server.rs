@@ -1,6 +1,7 @@
-//! `GET /metrics`, for Prometheus: what this broker counted, over as little HTTP as that takes.
+//! A minimal HTTP server for the Prometheus endpoints `/metrics` and `/metrics/groups`.
 
 use crate::observe::logging::warning_of;
+use crate::observe::metrics::{put_header, put_metric};
 use crate::observe::{request_counts, stages};
 use crate::server::group_metrics::{self, label};
 use crate::shard::node::Node;
@@ -32,7 +33,7 @@ pub(crate) async fn serve(shard: Rc<Shard>, listener: Listener) {
         let socket = match listener.accept().await {
             Ok(socket) => socket,
             Err(error) => {
-                warning_of!(None, "metrics: cannot accept a connection: {error}");
+                warning_of!(None, "Failed to accept a metrics connection.", error = error);
                 timer::sleep(Duration::from_secs(1)).await;
                 continue;
             }
@@ -96,8 +97,8 @@ async fn respond(shard: &Rc<Shard>, request: &[u8]) -> (&'static str, String) {
 
 /// What is so now: each with its labels and values.
 fn put_gauges(node: &Node, out: &mut String) {
-    let mut family = |name: &str, about: &str, values: &[(String, f64)]| {
-        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} gauge");
+    let mut family = |name: &str, values: &[(String, f64)]| {
+        put_header(out, name);
         for (labels, value) in values {
             let _ = writeln!(out, "{name}{labels} {value}");
         }
@@ -105,14 +106,10 @@ fn put_gauges(node: &Node, out: &mut String) {
     let one = |value: f64| [(String::new(), value)];
     let io = runtime::io_backend::selected().name();
     let build = format!("{{version=\"{}\",io=\"{io}\"}}", env!("CARGO_PKG_VERSION"));
-    family("weir_build_info", "The version of the broker and its I/O back end.", &[(build, 1.0)]);
-    family(
-        "weir_connections",
-        "Connections of clients.",
-        &one(node.open_files.connections() as f64),
-    );
+    family("weir_build_info", &[(build, 1.0)]);
+    family("weir_connections", &one(node.open_files.connections() as f64));
     let most = node.open_files.connections_max as f64;
-    family("weir_connections_max", "As many connections as there may be.", &one(most));
+    family("weir_connections_max", &one(most));
     let of_dirs = |value: &dyn Fn(&SharedDir) -> Option<f64>| -> Vec<(String, f64)> {
         let of = |dir: &SharedDir| {
             Some((format!("{{dir=\"{}\"}}", label(&dir.path.to_string_lossy())), value(dir)?))
@@ -120,17 +117,17 @@ fn put_gauges(node: &Node, out: &mut String) {
         node.dirs.iter().filter_map(of).collect()
     };
     let offline = of_dirs(&|dir| Some(f64::from(u8::from(dir.health.is_offline()))));
-    family("weir_directory_offline", "Whether a data directory failed.", &offline);
+    family("weir_directory_offline", &offline);
     let space = |dir: &SharedDir| runtime::fs::space(&dir.path).ok();
     let total = of_dirs(&|dir| space(dir).map(|(total, _)| total as f64));
-    family("weir_directory_total_bytes", "Size of a data directory's file system.", &total);
+    family("weir_directory_total_bytes", &total);
     let usable = of_dirs(&|dir| space(dir).map(|(_, usable)| usable as f64));
-    family("weir_directory_free_bytes", "Free space for a data directory.", &usable);
+    family("weir_directory_free_bytes", &usable);
     let began = node.began_unix_ms as f64 / 1000.0;
-    family("process_start_time_seconds", "When it began, since the Unix epoch.", &one(began));
+    family("process_start_time_seconds", &one(began));
     if let Some((open, most)) = runtime::process::open_files() {
-        family("process_open_fds", "Open files and connections.", &one(open as f64));
-        family("process_max_fds", "As many as there may be.", &one(most as f64));
+        family("process_open_fds", &one(open as f64));
+        family("process_max_fds", &one(most as f64));
     }
 }
 
@@ -147,30 +144,24 @@ fn metrics(node: &Node) -> String {
     }
     stages::put_histograms(&node.stages, &mut out);
     let io = runtime::process_io_counters();
-    for (name, about, count) in [
-        ("weir_io_submissions_total", "Operations submitted to the I/O back end.", io.submissions),
-        ("weir_io_enters_total", "Calls of io_uring_enter or epoll_wait.", io.enters),
-        ("weir_io_writes_total", "Writes to files.", io.writes),
-        ("weir_io_written_bytes_total", "Bytes of these writes.", io.written_bytes),
-        ("weir_io_syncs_total", "Syncs of files, and writes that sync themselves.", io.syncs),
+    for (name, count) in [
+        ("weir_io_submissions_total", io.submissions),
+        ("weir_io_enters_total", io.enters),
+        ("weir_io_writes_total", io.writes),
+        ("weir_io_written_bytes_total", io.written_bytes),
+        ("weir_io_syncs_total", io.syncs),
     ] {
-        let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter\n{name} {count}");
+        put_metric(&mut out, name, count);
     }
     let name = "weir_long_turns_total";
-    let about = "Turns in which a shard kept everybody waiting for longer than so many ms.";
-    let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} counter");
+    put_header(&mut out, name);
     for (length_ms, count) in watch::LENGTHS_MS.iter().zip(watch::long_turns()) {
         let _ = writeln!(out, "{name}{{over_ms=\"{length_ms}\"}} {count}");
     }
     if let Some(usage) = runtime::process::usage(std::process::id()) {
         let cpu = usage.user_s + usage.system_s;
-        let _ = writeln!(
-            out,
-            "# HELP process_cpu_seconds_total CPU time.\n# TYPE process_cpu_seconds_total counter\n\
-             process_cpu_seconds_total {cpu}\n# HELP process_resident_memory_bytes Resident memory.\n\
-             # TYPE process_resident_memory_bytes gauge\nprocess_resident_memory_bytes {}",
-            usage.resident_bytes
-        );
+        put_metric(&mut out, "process_cpu_seconds_total", cpu);
+        put_metric(&mut out, "process_resident_memory_bytes", usage.resident_bytes);
     }
     out
 }

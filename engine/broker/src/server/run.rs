@@ -1,4 +1,4 @@
-//! From settings to serving shards, and back down.
+//! Starts a node from its configuration, runs its shards and shuts them down.
 
 use crate::api::mail;
 use crate::cluster::member::Member;
@@ -12,7 +12,7 @@ use crate::network::connection_limits::ConnectionLimits;
 use crate::network::open_files::{self, OpenFiles};
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
-use crate::observe::logging::{info, warning};
+use crate::observe::logging::{error, info, warning};
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
@@ -63,11 +63,11 @@ const JOURNAL_RETRY: Duration = Duration::from_secs(5);
 /// A port that is taken is tried again for so long.
 const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
 
-/// Is told the address of each listener once clients may connect, and where Prometheus may.
+/// A callback that receives the listener and metrics addresses once clients can connect.
 pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
 
-/// Something that happens once. What a broker is given and gives back has no type parameters, so that its code is
-/// generated here, and not again in each program that runs one.
+/// A one-time event. It is boxed so that the broker's entry points are not generic and are compiled
+/// only once, in this crate.
 pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// Serves until SIGINT or SIGTERM.
@@ -75,7 +75,8 @@ pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// # Errors
 /// Why it could not start, and what to do; one line.
 pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
-    let signals = StopSignals::listen().map_err(|error| format!("signals: {error}"))?;
+    let signals = StopSignals::listen()
+        .map_err(|error| format!("cannot install signal handlers: {error}"))?;
     // Only then: a thread that began before would be ended by them.
     let (means, runtime) = HostResources::of_this_machine(&mut config)?;
     let served = serve(config, means, Box::pin(signals.wait()), ready);
@@ -135,9 +136,10 @@ async fn serve_controller(
     let beside =
         EmbeddedController::start(config, listener, at, cluster_id, &Owner::default(), threads)?;
     info!(
-        "controller {} listens on {address}, io={}",
-        config.node_id,
-        io_backend::selected().name()
+        "The controller is listening.",
+        node = config.node_id,
+        address = address,
+        io = io_backend::selected().name()
     );
     ready(&[address], None);
     let handle = beside.handle();
@@ -210,9 +212,9 @@ async fn serve_started(
         for dir in dirs {
             dir.close_clean().await.map_err(|error| error.to_string())?;
         }
-        info!("stopped cleanly");
+        info!("The broker stopped cleanly.");
     } else {
-        warning!("stopped, not cleanly; the next start recovers from the journal");
+        warning!("The shutdown was unclean; the next startup recovers from the journal.");
     }
     Ok(())
 }
@@ -301,7 +303,7 @@ async fn lead(
         begun = begin_journals(&shard, &mut dirs, found).await;
         recovery = recovery.filter(|_| !begun);
     };
-    info!("stopping");
+    info!("The broker is stopping.");
     if let Some(member) = member.filter(|_| failure.is_none() && node.config.controlled_shutdown) {
         lifecycle::leave(&member).await;
     }
@@ -331,7 +333,7 @@ async fn open_partitions(
 async fn take_reserves(shard: &Shard) {
     for home in shard.homes().iter().filter(|home| !home.health().is_offline()) {
         if let Err(error) = home.reserve().take().await {
-            warning!("no space is kept back for deletions on a full disk: {error}");
+            warning!("Failed to reserve space for deletions on a full disk.", error = error);
         }
     }
 }
@@ -393,7 +395,7 @@ async fn end(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir
     if shard.node.is_member()
         && let Err(why) = checkpoint::note(shard).await
     {
-        warning!("{why}");
+        warning!("Failed to checkpoint high watermarks.", error = why);
     }
     for to in 1..shard.mailbox.shards() {
         clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
@@ -438,7 +440,7 @@ async fn forget_left(shard: &Rc<Shard>, recovery: &Recovery) {
     };
     let forgotten = recovery.left.forget_all_but(|id| needed.contains(&id) || is_offline(id));
     if let Err(error) = forgotten {
-        warning!("memory that the last process left is not given back: {error}");
+        warning!("Failed to release the previous process's shared memory.", error = error);
     }
 }
 
@@ -446,12 +448,13 @@ fn tell_serving(node: &Node, addresses: &[SocketAddr], shards: usize) {
     let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
     let dirs: Vec<String> = node.dirs.iter().map(|dir| dir.path.display().to_string()).collect();
     info!(
-        "weir {} serves {} from {} with {shards} shards, leader epoch {}, io={}",
-        env!("CARGO_PKG_VERSION"),
-        addresses.join(", "),
-        dirs.join(", "),
-        node.epoch,
-        io_backend::selected().name()
+        "The broker has started.",
+        version = env!("CARGO_PKG_VERSION"),
+        listeners = addresses.join(","),
+        log_dirs = dirs.join(","),
+        shards = shards,
+        leader_epoch = node.epoch,
+        io = io_backend::selected().name()
     );
 }
 
@@ -477,13 +480,14 @@ fn on_directory_failed(
     on_none_left: Arc<dyn Fn() + Send + Sync>,
 ) -> impl Fn(&StorageError) + Send + Sync {
     move |failure: &StorageError| {
-        crate::observe::logging::error!(
-            "{}: the directory is offline: {failure}; its partitions are refused until the disk is \
-             mended and the broker restarted",
-            path.display()
+        error!(
+            "The log directory is offline with all its partitions; repair or replace the disk and \
+             restart the broker.",
+            dir = path.display(),
+            error = failure
         );
         if left.fetch_sub(1, Ordering::SeqCst) == 1 {
-            crate::observe::logging::error!("no data directory is left: stopping");
+            error!("All log directories are offline; the broker is stopping.");
             on_none_left();
         }
     }
@@ -503,7 +507,11 @@ async fn begin_journals(shard: &Rc<Shard>, dirs: &mut [DataDir], recovery: &Reco
         storage::directory::log_manager::begin_journals(dirs, shards, on_shard, on_failure).await;
     for (number, state) in states.iter().enumerate() {
         if let Some(error) = &state.waits {
-            warning!("{error}; until there is room for the journal every partition syncs alone");
+            warning!(
+                "The journal is unavailable; each partition fsyncs separately until there is \
+                 space for it.",
+                error = error
+            );
         }
         if state.done && !state.keeps_old {
             remove_stale_journals(shard, number, recovery).await;
@@ -525,7 +533,7 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
         && let Err(error) =
             storage::directory::log_manager::remove_stale_journals(&dir.path, replay, shards).await
     {
-        warning!("journals that are not needed any more are not removed: {error}");
+        warning!("Failed to remove obsolete journals.", error = error);
     }
 }
 
@@ -533,12 +541,10 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 fn bind(address: SocketAddr, setting: &str, reuse_port: bool) -> Result<Listener, String> {
     Listener::bind(address, reuse_port).map_err(|error| {
         let do_what = match error.kind() {
-            ErrorKind::AddrInUse => "stop what listens there, or choose another port",
-            ErrorKind::AddrNotAvailable => {
-                "this machine has no such address: choose one that it has"
-            }
+            ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
+            ErrorKind::AddrNotAvailable => "choose an address of this machine",
             ErrorKind::PermissionDenied => {
-                "this user may not listen there: choose a port from 1024 on"
+                "this user may not bind the port, so choose port 1024 or higher"
             }
             _ => "choose another address",
         };
@@ -564,7 +570,8 @@ fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
     let last_id = advertised_id(config.node_id, told_as - 1);
     last_id.map(|_| told_as).ok_or_else(|| {
         format!(
-            "node.id={} leaves no ids for {told_as} shards as brokers: choose a smaller one",
+            "node.id={} is too large to derive broker IDs for {told_as} shards; choose a smaller \
+             one",
             config.node_id
         )
     })
@@ -580,7 +587,10 @@ async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Liste
             let port =
                 u16::try_from(shard).ok().and_then(|shard| address.port().checked_add(shard));
             let port = port.ok_or_else(|| {
-                format!("listeners: there are no {shards} ports from {address} on (weir.shards.as.brokers)")
+                format!(
+                    "listeners: weir.shards.as.brokers needs {shards} consecutive ports from \
+                     {address}; choose a lower port"
+                )
             })?;
             address.set_port(port);
         }
@@ -602,9 +612,9 @@ fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener 
         // Kafka does the same for a listener without a host.
         advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
         info!(
-            "{}: clients are told to connect to {advertised}, this machine's name; advertised.listeners tells them \
-             another",
-            setting.name
+            "Advertising this machine's host name; set advertised.listeners to change it.",
+            listener = setting.name,
+            advertised = advertised
         );
     }
     let at = Endpoint { host: setting.host.clone(), port: address.port() };
@@ -735,7 +745,11 @@ async fn tell_memory(
     let (memory_dir, run) = (memory_dir?, Run::fresh());
     for (dir, id) in data {
         if let Err(error) = left.tell_next((dir, *id), memory_dir, run).await {
-            warning!("acks=1 waits for the disk's writes: {}: {error}", dir.display());
+            warning!(
+                "Writes with acks=1 wait for the disk: weir.tail.shared is unusable.",
+                dir = dir.display(),
+                error = error
+            );
             return None;
         }
     }

@@ -93,7 +93,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         if value > limit {
             warnings.push(format!(
                 "{name}={value} exceeds the memory limit of {} MiB, so the kernel may kill the \
-                 broker under load; remove the setting to let it follow the limit",
+                 broker under load; remove the setting to let it follow the limit.",
                 limit / MIB
             ));
         }
@@ -121,7 +121,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         warnings.retain(|warning| !warning.starts_with(cache));
         warnings.push(format!(
             "{cache} is reduced to {most} for each of {shards} shards, because more would take \
-             over half of the memory limit (memory.max)"
+             over half of the memory limit (memory.max)."
         ));
         config.tail_cache_bytes = most;
         config.derived.insert(cache, most.to_string());
@@ -138,8 +138,8 @@ fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -
     if config.set.contains_key(name) {
         return (config.journal_bytes > per_journal / 2).then(|| {
             format!(
-                "with {name}={} the journals of {shards} shards take over half of a volume; \
-                 remove the setting to limit them to a tenth",
+                "With {name}={} the journals of {shards} shards take over half of a volume; \
+                 remove the setting to limit them to a tenth.",
                 config.journal_bytes
             )
         });

@@ -1,4 +1,4 @@
-//! What a start finds in the data directories, and whether this node may go on with it.
+//! Checks at startup that the log directories match the node's role, and logs what recovery found.
 
 use crate::config::Config;
 use crate::observe::logging::{error, info, warning};
@@ -7,7 +7,7 @@ use storage::LeftTails;
 use storage::directory::data_dirs::{Found, FoundDir};
 use storage::directory::notes::{self, COPY_OF, INITIAL_USERS_CREATED, MEMBER_OF};
 
-/// Whose the data directories are.
+/// The ownership that the log directories record, which limits the roles in which they can be used.
 #[derive(Default)]
 pub(crate) struct Owner {
     /// The cluster that they belong to.
@@ -27,8 +27,8 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
     let first = dirs.first().map(|dir| dir.display().to_string()).unwrap_or_default();
     if let (Some(cluster_id), None) = (&member_of, &config.member) {
         return Err(format!(
-            "{first} belongs to a member of cluster {cluster_id}: give process.roles=broker and \
-             controller.quorum.bootstrap.servers, or another directory"
+            "{first} belongs to a broker of cluster {cluster_id}; set process.roles=broker and \
+             controller.quorum.bootstrap.servers, or use another directory"
         ));
     }
     let has_own = member_of.is_none() && !found.catalog.topics.is_empty();
@@ -47,11 +47,13 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
     let has_initial_users = noted(INITIAL_USERS_CREATED).await?.is_some();
     match (known, &config.shadow) {
         (Some(cluster_id), None) => Err(format!(
-            "{first} is a copy of cluster {cluster_id}, as its file {COPY_OF} records: give weir.shadow.of to go on copying; to let it accept writes, \
-             run `weir promote` on all directories of log.dirs"
+            "{first} is a shadow of cluster {cluster_id}, as its file {COPY_OF} records; set \
+             weir.shadow.of to continue replicating, or run `weir promote` on all directories of \
+             log.dirs to accept writes"
         )),
         (None, Some(shadow)) if !found.catalog.topics.is_empty() => Err(format!(
-            "{first} has topics of its own, and cannot become a copy of {} (weir.shadow.of): give an empty directory",
+            "{first} has topics of its own, so it cannot become a shadow of {} (weir.shadow.of); \
+             use an empty directory",
             shadow.servers
         )),
         _ => Ok(Owner { member_of, brings, has_initial_users }),
@@ -61,22 +63,27 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
 /// Says what a start found.
 pub(crate) fn tell_found(found: &Found) {
     for (path, failure) in &found.failed {
-        error!("{}: the directory is offline: {failure}", path.display());
+        error!("The log directory is offline.", dir = path.display(), error = failure);
     }
     for text in &found.warnings {
-        warning!("{text}");
+        warning!("Startup found a problem in the log directories.", detail = text);
     }
     for FoundDir { dir, replay, .. } in &found.dirs {
         if let Some(lost) = &replay.lost {
-            error!("{}: every partition is refused: {lost}", dir.path().display());
+            error!(
+                "Journal recovery failed, so every partition in the log directory is offline.",
+                dir = dir.path().display(),
+                error = lost
+            );
         }
         if !dir.was_clean() && !dir.is_new() {
             let appends: usize = replay.partitions.values().map(|notes| notes.appends.len()).sum();
             info!(
-                "{}: not stopped cleanly; read {} MB of journal: {} partitions, {appends} journaled writes",
-                dir.path().display(),
-                replay.bytes / 1_000_000,
-                replay.partitions.len()
+                "Replayed the journal after an unclean shutdown.",
+                dir = dir.path().display(),
+                bytes = replay.bytes,
+                partitions = replay.partitions.len(),
+                writes = appends
             );
         }
     }
@@ -85,32 +92,36 @@ pub(crate) fn tell_found(found: &Found) {
 /// Says what the last process had in memory only.
 pub(crate) fn tell_left(left: &LeftTails) {
     if left.bytes() > 0 {
-        info!("the last process left {} bytes in memory", left.bytes());
+        info!("Found the previous process's shared-memory tail.", bytes = left.bytes());
     }
     if left.damaged > 0 {
         warning!(
-            "{} slabs of the memory that the last process left are damaged, and passed over: acks=1 records of its last \
-             second may be lost",
-            left.damaged
+            "Skipped corrupt slabs of the shared-memory tail; acks=1 records from the last second \
+             before the crash may be lost.",
+            slabs = left.damaged
         );
     }
     if left.of_copies > 0 {
         warning!(
-            "{} slabs in memory were left by a broker with a copy of this directory, or with its original: they are not taken over",
-            left.of_copies
+            "Ignored shared-memory slabs that belong to a clone of this log directory or to its \
+             original.",
+            slabs = left.of_copies
         );
     }
     if let Some((path, why)) = left.unusable.iter().find(|(path, _)| left.has_made(path)) {
         warning!(
-            "{}, which this broker has left, is passed over: {why}; acks=1 records of its last second may be lost",
-            path.display()
+            "Skipped an unusable shared-memory file of this broker; acks=1 records from the last \
+             second before the crash may be lost.",
+            path = path.display(),
+            error = why
         );
     } else if let Some((path, why)) = left.unusable.first() {
         info!(
-            "{} files of brokers' memory are passed over, as {}: {why}; if a kill of this broker left one, its newest \
-             acks=1 records are in there",
-            left.unusable.len(),
-            path.display()
+            "Skipped unusable shared-memory files. If a crash of this broker left one of them, it \
+             holds the newest acks=1 records.",
+            files = left.unusable.len(),
+            example = path.display(),
+            error = why
         );
     }
 }

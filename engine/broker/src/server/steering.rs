@@ -1,8 +1,9 @@
-//! Which shard serves a connection best. The kernel gives connections to any, and each request for another one's partition
-//! wakes two threads twice.
+//! Chooses the shard that serves a connection. The kernel assigns connections arbitrarily, and each
+//! request for another shard's partition wakes two threads twice.
 //!
-//! Members of groups keep a connection for their coordinator, and a follower of Weir one for each shard: these move, once.
-//! Producers and consumers stay. All of one busy partition would come to one core, with their sending and their TLS.
+//! Coordinator connections and a Weir follower's per-shard connections move once. Producers and
+//! consumers stay, because all network and TLS work for a busy partition would otherwise land on
+//! one core.
 
 use crate::coordinators::state_log::known_partition_for;
 use crate::network::handoff::Wanted;

@@ -1,7 +1,7 @@
-//! A shadow: this broker copies all topics of another cluster, whoever serves that, and takes no writes of its own.
+//! Shadow mode: a read-only broker that replicates all topics of another Kafka-compatible cluster.
 //!
-//! In: what any client of that cluster may see. Out: logs with the same batches at the same offsets, in the same epochs.
-//! Never: requests that change anything there; a topic deleted because it is not seen any more.
+//! Batches keep their offsets and epochs. The shadow never changes the source, and never deletes a
+//! topic because it has disappeared there.
 
 mod access;
 mod metadata_log;
@@ -51,7 +51,11 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
             cluster = None;
             if shard.id() == 0 && clock::now() >= told_at {
                 told_at = clock::now() + TELL_EVERY;
-                warning!("nothing is copied from {} until that is mended: {why}", of.servers);
+                warning!(
+                    "The shadow cannot replicate from the source cluster; retrying.",
+                    source = of.servers,
+                    error = why
+                );
             }
         }
         set_blind(looked != Ok(true));
@@ -77,7 +81,9 @@ async fn look(
     };
     let (source, is_all) = source::ask(cluster).await?;
     if source.cluster_id == shard.node.own_cluster_id {
-        return Err("that is this broker itself: weir.shadow.of names another cluster".to_owned());
+        return Err(
+            "weir.shadow.of points to this broker itself; set it to another cluster".to_owned()
+        );
     }
     // The source may be lost, and a new cluster at its address: then this copy is all that is left.
     let known = view.source.borrow().cluster_id.clone();
@@ -85,7 +91,7 @@ async fn look(
         topics::check(shard, &source.cluster_id).await?;
     } else if known != source.cluster_id {
         return Err(format!(
-            "cluster {} is there now, and this is a copy of {known}",
+            "the source is now cluster {}, but this broker is a shadow of {known}",
             source.cluster_id
         ));
     }
@@ -97,7 +103,11 @@ async fn look(
     for (broker, address) in &source.brokers {
         if view.copied.borrow_mut().insert(*broker) {
             if shard.id() == 0 {
-                info!("copies what broker {broker} leads, at {address}");
+                info!(
+                    "Started replicating from a source broker.",
+                    source_broker = broker,
+                    address = address
+                );
             }
             spawn(ReplicaFetcher::run(
                 Rc::clone(shard),

@@ -20,14 +20,14 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
             ));
         }
         let Some(name) = TopicName::new(&name) else {
-            return Err(format!("the source tells of a topic {name:?}, which is no name"));
+            return Err(format!("the source reports the invalid topic name {name:?}"));
         };
         let mut partitions = vec![SourcePartition::default(); topic.partitions.len()];
         for told in topic.partitions {
             let index = usize::try_from(told.partition_index).ok();
             let Some(place) = index.and_then(|index| partitions.get_mut(index)) else {
                 return Err(format!(
-                    "the source tells of no partition 0 to {} of {name}",
+                    "the source does not report all partitions 0 to {} of {name}",
                     told.partition_index
                 ));
             };

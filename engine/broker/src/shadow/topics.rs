@@ -60,11 +60,14 @@ impl Topics {
             return Ok(());
         }
         for gone in self.taken_over.iter().filter(|topic| !source.topics.contains_key(&topic.id)) {
-            info!("topic {} is gone at the source; its copy stays as it is", gone.name);
+            info!(
+                "A topic no longer exists at the source; the shadow keeps its data.",
+                topic = gone.name
+            );
         }
         let refused = topics::follow(shard, there.clone()).await;
         for (name, (_, why)) in refused.map_err(|(_, why)| why)? {
-            warning!("topic {name} is not copied: {why}");
+            warning!("The shadow cannot replicate a topic.", topic = name, error = why);
         }
         self.taken_over = there;
         Ok(())
@@ -96,8 +99,10 @@ impl Topics {
                         Ok(value) => drop(settings.insert(name, value)),
                         Err(why) if self.unknown.insert(name.clone()) => {
                             warning!(
-                                "{name} of topic {} means nothing here: {why}",
-                                result.resource_name
+                                "Ignored an unsupported setting of a source topic.",
+                                topic = result.resource_name,
+                                setting = name,
+                                error = why
                             );
                         }
                         Err(_) => {}
@@ -128,8 +133,8 @@ pub(super) async fn check(shard: &Shard, cluster_id: &str) -> Result<(), String>
     let of = &shard.node.config.shadow.as_ref().expect("only a shadow copies").servers;
     match notes::noted(&dirs(shard), COPY_OF).await.map_err(|error| error.to_string())? {
         Some(known) if known != cluster_id => Err(format!(
-            "log.dirs is a copy of cluster {known}, and {of} is cluster {cluster_id}: name the right one, or give this \
-             broker an empty directory"
+            "log.dirs is a shadow of cluster {known}, but {of} is cluster {cluster_id}; correct \
+             weir.shadow.of, or give this broker an empty directory"
         )),
         _ => Ok(()),
     }

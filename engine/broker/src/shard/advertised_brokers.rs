@@ -1,6 +1,7 @@
-//! The brokers that clients are told of: this node, or each of its shards as one (`weir.shards.as.brokers`).
+//! The brokers that this node advertises: itself, or one per shard (`weir.shards.as.brokers`).
 //!
-//! Clients ask the broker that leads a partition. If that is the shard that has it, no request crosses between cores.
+//! Clients send requests to a partition's leader. If that is the owning shard, no request crosses
+//! cores.
 
 use crate::config::listeners::Endpoint;
 use crate::network::request::Request;
@@ -14,7 +15,7 @@ use wire::leaders::{LeaderNow, ToldLeaders};
 /// From the id of one shard to that of the next.
 const ID_STEP: i32 = 1_000;
 
-/// A broker as clients are told of it.
+/// A broker as it appears in responses to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AdvertisedBroker<'a> {
     pub(crate) id: i32,

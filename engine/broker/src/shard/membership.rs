@@ -1,4 +1,4 @@
-//! What a shard keeps of the cluster that its node is a member of.
+//! A shard's state as part of a broker in a KRaft cluster.
 
 use crate::partitions::isr_proposal::IsrProposal;
 use client::Connection;
@@ -14,7 +14,8 @@ use storage::directory::high_watermarks::HighWatermarks;
 /// Lowest and highest versions, by the numbers of APIs.
 pub(crate) type Spoken = BTreeMap<i16, (i16, i16)>;
 
-/// See the file's first line.
+/// The state that a shard's partitions share with its cluster and replication tasks, which wait on
+/// `changed`.
 #[derive(Default)]
 pub(crate) struct Membership {
     /// HOST:PORT of the controller that was active last.

@@ -1,6 +1,6 @@
-//! What one core owns, and how cores hand work to each other.
+//! A shard is one thread with the partitions and connections that it owns.
 //!
-//! In: messages of other shards. Out: parts that the rooms above use. Never: what a client asked for.
+//! Shards hand work to each other through mailboxes. Higher modules interpret client requests.
 
 pub(crate) mod advertised_brokers;
 pub(crate) mod catalogue;

@@ -1,4 +1,4 @@
-//! Which partitions of a shard are to be in another of its data directories.
+//! Tracks the moves of a shard's replicas between log directories.
 
 use model::TopicPartition;
 use std::cell::{Cell, RefCell};
@@ -16,7 +16,7 @@ pub(crate) struct Wanted {
     pub(crate) copied: Copied,
 }
 
-/// See the file's first line.
+/// A shard's requested log directory moves and their progress.
 #[derive(Default)]
 pub(crate) struct Moves {
     pub(crate) wanted: RefCell<BTreeMap<TopicPartition, Wanted>>,

@@ -115,8 +115,10 @@ impl Node {
         TailCache::lasting(bytes, dir, &self.dirs[0].path, Some(*run)).unwrap_or_else(|why| {
             if !self.told_of_memory.swap(true, Ordering::Relaxed) {
                 warning!(
-                    "acks=1 waits for the disk's writes, for there are no {bytes} bytes for each shard of memory that \
-                     outlives the process: {why} (weir.tail.shared)"
+                    "Writes with acks=1 wait for the disk: the shared-memory tail cannot \
+                     be allocated; check weir.tail.shared.",
+                    bytes_per_shard = bytes,
+                    error = why
                 );
             }
             TailCache::new(bytes)
@@ -180,8 +182,9 @@ impl Node {
     /// # Errors
     /// They would not.
     pub(crate) fn check_enforces(&self, secured: &SecurityMetadata) -> Result<(), String> {
-        let why = "there are ACLs, which this broker does not enforce without authorizer.class.name: it would let \
-                   everybody in; set that to StandardAuthorizer, and remove the ACLs first if they are to go";
+        let why = "there are ACLs, but without authorizer.class.name this broker would allow every \
+             operation; set it to StandardAuthorizer, and delete the ACLs first if you want to \
+             disable authorization";
         (self.config.guard.is_some() || secured.acls.is_empty())
             .then_some(())
             .ok_or_else(|| why.to_owned())

@@ -1,4 +1,4 @@
-//! What becomes of a request: its answer's size is noted before its memory is taken, and its bytes are made.
+//! Encodes responses. Their size is charged to a memory budget before the memory is allocated.
 
 use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, ResponseTo};
@@ -14,7 +14,7 @@ use wire::{WireError, header};
 /// From here on an answer is a large one.
 const LARGE_ANSWER_BYTES: usize = 64 * 1024;
 
-/// What becomes of a request.
+/// The result of handling a request, which tells the connection what to do next.
 pub(crate) enum Outcome {
     /// Send these bytes.
     Respond(Vec<SharedBytes>),
@@ -34,8 +34,8 @@ impl Outcome {
     }
 }
 
-/// An answer that is being made: its memory is noted before it is taken, and of large ones only a few are made at a
-/// time, in slices, and none while clients that do not read hold all there is for answers.
+/// The memory accounting of a response under construction. Only a few large responses are built at
+/// a time, in slices, and none while unread responses exhaust the budget.
 pub(crate) struct ResponseSize {
     held: HeldResponse,
     lane: Rc<Budget>,

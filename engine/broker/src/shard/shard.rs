@@ -10,7 +10,7 @@ use crate::fetch::shard_part::ShardPart;
 use crate::network::handoff::Arrivals;
 use crate::network::memory::{RequestMemory, ResponseMemory};
 use crate::network::request::Request;
-use crate::observe::logging::remedy;
+use crate::observe::logging::{error, info, log_recovery, partition_name, warning, with_remedy};
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
@@ -383,11 +383,11 @@ impl Shard {
     fn tell_refused(&self) {
         let image = self.image();
         for Refusal { id, error } in self.logs.refusals() {
-            let name = image.by_id.get(&id.topic_id).map_or("?", |topic| &*topic.name);
-            crate::observe::logging::error!(
-                "partition {} of {name} ({id}) is not served: {error}{}",
-                id.partition,
-                remedy(&error)
+            let (name, error) = (partition_name(&image, id), with_remedy(&error));
+            error!(
+                "Failed to open the log; the partition is offline.",
+                partition = name,
+                error = error
             );
         }
     }
@@ -399,8 +399,9 @@ impl Shard {
             loop {
                 let next = queue.borrow_mut().pop();
                 let Some(Opened { id, log, recovered }) = next else { break };
-                tell_recovered(&log, &recovered);
-                let producers = ProducerState::recover(&log).await;
+                let name = partition_name(&self.image(), id);
+                log_recovery(&name, log.log_end(), &recovered);
+                let producers = ProducerState::recover(&log, &name).await;
                 // The topic may have been deleted meanwhile.
                 let image = self.image();
                 // Or the partition may have moved away.
@@ -408,9 +409,7 @@ impl Shard {
                     Some(topic) => self.serve(id, topic, log, producers),
                     None => {
                         if let Err(error) = self.logs.remove(&log).await {
-                            crate::observe::logging::warning!(
-                                "partition {id} is not removed: {error}"
-                            );
+                            warning!("Cannot remove the log.", partition = name, error = error);
                         }
                         let _ = self.logs.sync_removed().await;
                     }
@@ -449,7 +448,7 @@ impl Shard {
             }
             Role::Leads | Role::Copies => Leader::new(epoch, log.log_start(), log.log_end()),
         };
-        let hosted = HostedPartition::new(id, leader, log, producers, topic.flushing, role);
+        let hosted = HostedPartition::new(id, leader, log, producers, topic, role);
         self.change_hosted().insert(id, Rc::clone(&hosted));
         match role {
             Role::Leads => self.begin_state(&hosted, topic),
@@ -656,7 +655,9 @@ impl Shard {
         while hosted.role() != Role::Leads && hosted.log.flushed().durable < hosted.log.log_end() {
             hosted.sync_soon(hosted.log.log_end());
             let synced = hosted.until_durable(hosted.log.log_end(), hosted.failures()).await;
-            synced.map_err(|_| StorageError::Unusable("its disk is full or failed".to_owned()))?;
+            synced.map_err(|_| {
+                StorageError::Unusable("the partition's disk is full or failed".to_owned())
+            })?;
         }
         if hosted.role() == Role::Leads || hosted.is_closing() {
             // It has come to lead since it was told to.
@@ -666,7 +667,7 @@ impl Shard {
         self.change_hosted().remove(&hosted.id);
         hosted.give_back(&**self).await;
         let log = Rc::clone(&hosted.log);
-        let cut = hosted.producers.truncate(&log, to).await;
+        let cut = hosted.producers.truncate(&log, &hosted.name, to).await;
         self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])
             .await;
         if let Some(hosted) = self.replica(hosted.id) {
@@ -684,21 +685,25 @@ impl Shard {
                 return;
             }
             if std::mem::replace(&mut lasts, self.logs.memory_lasts()) && !lasts {
-                crate::observe::logging::warning!(
-                    "acks=1 waits for the disk's writes from now on: somebody removed this shard's file in the \
-                     directory of weir.tail.shared (RemoveIPC= of logind does, when a user logs out)"
+                warning!(
+                    "Writes with acks=1 now wait for the disk, because this shard's file in \
+                     weir.tail.shared was removed; check RemoveIPC in logind.conf."
                 );
             }
             let opened = self.logs.open_refused().await;
             for opened in &opened {
-                crate::observe::logging::info!("partition {} is served again", opened.id);
+                let name = partition_name(&self.image(), opened.id);
+                info!("The partition is online again.", partition = name);
             }
             self.serve_opened(opened).await;
             for home in
                 self.homes().iter().filter(|home| self.id() == 0 && !home.health().is_offline())
             {
                 if let Err(error) = home.reserve().take().await {
-                    crate::observe::logging::warning!("the reserve is not taken: {error}");
+                    warning!(
+                        "Failed to reserve space for deletions on a full disk.",
+                        error = error
+                    );
                 }
             }
         }
@@ -750,10 +755,7 @@ impl Shard {
                 let next = queue.borrow_mut().pop();
                 let Some(hosted) = next else { break };
                 if let Err(error) = hosted.close(&**self, true).await {
-                    crate::observe::logging::error!(
-                        "partition {}: not closed cleanly: {error}",
-                        hosted.id
-                    );
+                    error!("Failed to close the log.", partition = hosted.name, error = error);
                     all_closed.set(false);
                 }
             }
@@ -765,10 +767,7 @@ impl Shard {
             if !clean {
                 journal.stop().await;
             } else if let Err(error) = journal.close().await {
-                crate::observe::logging::error!(
-                    "{}: journal not closed: {error}",
-                    home.path().display()
-                );
+                error!("Failed to close the journal.", dir = home.path().display(), error = error);
                 clean = false;
             }
         }
@@ -968,21 +967,5 @@ impl Host for Shard {
 
     fn sends_to_followers(&self) -> bool {
         self.node.config.member.as_ref().is_some_and(|member| member.sends_to_nearest)
-    }
-}
-
-/// Says what a start could not keep of a partition's end.
-fn tell_recovered(log: &Log, recovered: &Recovered) {
-    let (id, end) = (log.id(), log.log_end());
-    if recovered.was_torn {
-        crate::observe::logging::info!(
-            "partition {id}: a write torn by the last stop was cut off at offset {end}; nothing in it was acknowledged as durable"
-        );
-    }
-    if recovered.left_batches_behind {
-        crate::observe::logging::warning!(
-            "partition {id}: what the last process had in memory from offset {end} on is damaged, or does not follow on the \
-             log: those acks=1 records are lost"
-        );
     }
 }

@@ -1,5 +1,5 @@
-//! Share sessions (KIP-932): which partitions a member fetches from, and that none of its requests is lost or comes
-//! twice. A session ends with its connection.
+//! Share sessions (KIP-932), which track a member's partitions and detect lost or duplicate
+//! requests. A session ends with its connection.
 
 use model::{ErrorCode, TopicPartition};
 use std::cell::RefCell;
@@ -11,7 +11,7 @@ pub(crate) const OPENS: i32 = 0;
 /// The epoch of one that ends it.
 pub(crate) const ENDS: i32 = -1;
 
-/// A member of a group.
+/// The share group member that owns a session.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
     pub(crate) group: String,
@@ -26,7 +26,7 @@ struct Session {
     peer: Option<SocketAddr>,
 }
 
-/// What a request changes.
+/// The changes that one request makes to its share session.
 pub(crate) struct Change<'a> {
     pub(crate) epoch: i32,
     pub(crate) peer: Option<SocketAddr>,
@@ -34,7 +34,7 @@ pub(crate) struct Change<'a> {
     pub(crate) forgotten: &'a [TopicPartition],
 }
 
-/// The sessions of a shard's connections.
+/// The share sessions of one shard's connections.
 pub(crate) struct ShareSessions {
     sessions: RefCell<BTreeMap<Member, Session>>,
     sessions_max: usize,

@@ -1,5 +1,4 @@
-//! A partition that a share group works on, on the shard that owns it: the state in memory, how much of it is kept, and
-//! who waits for records.
+//! Share partitions on their owning shard: delivery state, its persistence and waiting fetches.
 
 use crate::fetch::pending_requests::Token;
 use model::{ErrorCode, TopicPartition};
@@ -10,7 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Whether the state is what the share coordinator has.
+/// Whether a share partition's state has been loaded from the share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loading {
     Unloaded { retry_at: Nanos },
@@ -18,14 +17,14 @@ pub(crate) enum Loading {
     Loaded,
 }
 
-/// A change of the state, to wait until it is kept.
+/// A handle for waiting until a change of share partition state is persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Changed {
     number: u64,
     failures: u64,
 }
 
-/// A partition and a group.
+/// The delivery state of one partition for one share group.
 pub(crate) struct SharedPartition {
     pub(crate) id: TopicPartition,
     pub(crate) group: Rc<str>,
@@ -127,7 +126,7 @@ impl SharedPartition {
     }
 }
 
-/// What share groups work on, on a shard.
+/// All share partitions that a shard owns.
 #[derive(Default)]
 pub(crate) struct SharedPartitions {
     all: RefCell<BTreeMap<TopicPartition, BTreeMap<Rc<str>, Rc<SharedPartition>>>>,

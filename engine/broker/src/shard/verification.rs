@@ -1,12 +1,12 @@
-//! The coordinator's word on the partitions of a produce, as it travels between shards.
+//! Transaction verification results (KIP-890), which travel between shards with a Produce request.
 
 use model::ErrorCode;
 use partition::VerificationGuard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the coordinator's word was asked with, by place in the request; or why it was refused. Most
-/// requests need none, and it costs them no memory.
+/// The verification guard or error of each partition, by position in the request. Most requests
+/// need no verification and allocate nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Verifications(Option<Arc<BTreeMap<u32, Result<VerificationGuard, ErrorCode>>>>);
 

@@ -1,14 +1,15 @@
-//! Path: hot. What a member of a share group asks of partitions, done on the shard that owns them.
+//! Path: hot. Acquires and acknowledges records for share group members on the owning shard.
 //!
-//! Acknowledgements count in memory at once, and are answered once the share coordinator has them durably. If it does not
-//! take them, the state is thrown away and read again: others may get the records then, and nothing is lost.
+//! An acknowledgement takes effect in memory immediately, and its response waits until the share
+//! coordinator has persisted it. If that fails, the state is reloaded: records may be redelivered,
+//! but none is lost.
 
 use crate::cluster::peers::{self, leader_elsewhere};
 use crate::coordinators::groups::partition_for_group;
 use crate::coordinators::share_coordinator;
 use crate::coordinators::state_log::{Here, step_at};
 use crate::fetch::pending_requests::Token;
-use crate::observe::logging::remedy;
+use crate::observe::logging::{event, with_remedy};
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
@@ -37,7 +38,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A fetch waits no longer for coordinators to say whether states that are known here still hold.
 const COMPARES_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a member asks of some partitions.
+/// A member's request to acknowledge or acquire records in some partitions.
 #[derive(Clone)]
 pub(crate) struct Ask {
     pub(crate) group: String,
@@ -54,7 +55,7 @@ pub(crate) struct Ask {
     pub(crate) ends: bool,
 }
 
-/// How much a member takes.
+/// The limits on the records that a member acquires.
 #[derive(Clone, Copy)]
 pub(crate) struct Take {
     pub(crate) wanted: Wanted,
@@ -76,7 +77,7 @@ impl Take {
     }
 }
 
-/// What a partition has for a member.
+/// One partition's result for a member's request.
 pub(crate) struct Given {
     pub(crate) id: TopicPartition,
     pub(crate) error: ErrorCode,
@@ -103,7 +104,7 @@ impl Given {
     }
 }
 
-/// A partition as a group has it, and everybody who works on it.
+/// The context of an operation on one share partition.
 struct Work<'a> {
     owner: &'a Rc<Shard>,
     hosted: Rc<HostedPartition>,
@@ -305,7 +306,11 @@ impl<'a> Work<'a> {
             if log.read_cached(from, take.bytes_max, below, &mut pieces) == Read::Miss
                 && let Err(error) = log.read_disk(from, take.bytes_max, below, &mut pieces).await
             {
-                let why = format!("read at offset {from} failed: {error}{}", remedy(&error));
+                let why = event!(
+                    "Failed to read from the log.",
+                    offset = from,
+                    error = with_remedy(&error)
+                );
                 hosted.complain(&why);
                 return Err(ErrorCode::KafkaStorageError);
             }

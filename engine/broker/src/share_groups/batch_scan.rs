@@ -1,4 +1,4 @@
-//! The batches in bytes that were read, which may lie in several pieces.
+//! Finds batch boundaries in log data that may span several buffers.
 
 use model::{Offset, ProducerId, RecordBatch};
 use partition::Producers;
@@ -14,7 +14,7 @@ const PRODUCER_ID_AT: usize = 43;
 const TRANSACTIONAL: u8 = 0x10;
 const CONTROL: u8 = 0x20;
 
-/// A batch, and where its bytes are.
+/// A batch and its position in the scanned buffers.
 pub(crate) struct Found {
     pub(crate) batch: FoundBatch,
     bytes: Range<usize>,

@@ -1,8 +1,10 @@
-//! Dead letter queues (KIP-1191): what a share group gives up is written to a topic, with where it comes from.
+//! Dead letter queues (KIP-1191): writes the records that a share group archives to a topic, with
+//! their origin.
 //!
-//! In: records that nobody is given any more. Out: records of the queue. Never: which those are (`share_partition` knows).
+//! The `share_partition` crate decides which records these are.
 
 use crate::cluster::peers;
+use crate::observe::logging::event;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
@@ -93,7 +95,9 @@ async fn queue_of(
     let Some(queue) = set else { return Ok(None) };
     let (name, prefix) = (queue.topic, &config.dead_letters.prefix);
     if name.starts_with("__") || !name.starts_with(prefix) {
-        return Err(format!("the name of a dead letter queue begins with {prefix}, not as {name}"));
+        return Err(format!(
+            "the dead letter topic {name} must start with {prefix} and must not be internal"
+        ));
     }
     if owner.image().topic(&name).is_none() {
         if !config.dead_letters.creates_topics {
@@ -103,7 +107,7 @@ async fn queue_of(
         }
         let settings = [(TAKES_DEAD_LETTERS, "true"), ("message.timestamp.type", "CreateTime")];
         let topic = NewTopic {
-            name: TopicName::new(&name).ok_or("its name is no name of a topic")?,
+            name: TopicName::new(&name).ok_or("the dead letter topic's name is invalid")?,
             partitions: config.num_partitions,
             settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         };
@@ -117,7 +121,7 @@ async fn queue_of(
         }
     }
     let image = owner.image();
-    let topic = image.topic(&name).ok_or_else(|| format!("topic {name} could not be made"))?;
+    let topic = image.topic(&name).ok_or_else(|| format!("topic {name} could not be created"))?;
     // Who works on the queue itself and gives a letter up would get it again and again.
     if topic.id == source.topic_id {
         return Ok(None);
@@ -128,7 +132,7 @@ async fn queue_of(
     Ok(Some((Arc::clone(topic), queue.copies)))
 }
 
-/// What is written to a queue, batch by batch.
+/// A writer that collects dead letters into batches for their topic.
 struct Letters<'a> {
     owner: &'a Rc<Shard>,
     group: &'a str,
@@ -166,7 +170,10 @@ impl Letters<'_> {
             let bytes = match read(hosted, read_from).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
-                    hosted.complain(&format!("dead letters without their records: {error}"));
+                    hosted.complain(&event!(
+                        "Failed to read records; their dead letters omit the content.",
+                        error = error
+                    ));
                     break;
                 }
             };
@@ -253,7 +260,7 @@ impl Letters<'_> {
 
     /// Writes what there is, and begins anew.
     async fn send(&mut self) -> Result<(), String> {
-        assert!(!self.builder.is_empty(), "what was given up are records");
+        assert!(!self.builder.is_empty(), "dead letters cover at least one record");
         let count = self.builder.record_count();
         let batch = self.builder.finish(Compression::None).to_vec();
         self.builder.begin(clock::unix_ms());

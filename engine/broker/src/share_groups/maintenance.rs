@@ -1,7 +1,8 @@
-//! What is due on a partition of a share group though no member asks: its state is kept, locks run out, and dead
-//! letters are written.
+//! Background work of a share partition: persists state, expires acquisition locks and writes dead
+//! letters.
 
 use crate::coordinators::share_coordinator;
+use crate::observe::logging::event;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
@@ -85,8 +86,10 @@ fn keep(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<SharedParti
                 }
                 Err(error) => {
                     let (group, error) = (&shared.group, error.name());
-                    hosted.complain(&format!(
-                        "what share group {group} has done is not kept ({error}); it may get records again"
+                    hosted.complain(&event!(
+                        "Failed to persist share group state; records may be redelivered.",
+                        group = group,
+                        error = error
                     ));
                     shared.forget(Nanos::default());
                 }
@@ -125,9 +128,12 @@ pub(crate) fn bury(owner: &Rc<Shard>, hosted: &Rc<HostedPartition>, shared: &Rc<
                     break;
                 }
                 // As Kafka has it: a queue that takes nothing does not hold up the group.
-                hosted.complain(&format!(
-                    "records {} to {} that share group {group} gave up are not all in its dead letter queue: {why}",
-                    first.first, last.last
+                hosted.complain(&event!(
+                    "Failed to write some archived records to the dead letter queue.",
+                    group = group,
+                    first_offset = first.first,
+                    last_offset = last.last,
+                    error = why
                 ));
                 let records = dead.iter().map(|one| one.last.since(one.first) + 1).sum();
                 owner.node.dead_letters.lost(records);

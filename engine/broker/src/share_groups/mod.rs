@@ -1,7 +1,8 @@
-//! Share groups on the shards that own their partitions: records for members, and what became of them.
+//! Delivers records to share groups and applies acknowledgements, on the shards that own the
+//! partitions.
 //!
-//! In: share fetches, acknowledgements. Out: records and who may work on them. Never: who is in a group, or which records
-//! are done (`coordinator` and `share_partition` know).
+//! The `coordinator` crate decides membership, and the `share_partition` crate decides record
+//! states.
 
 pub(crate) mod acquisition;
 pub(crate) mod batch_scan;

@@ -17,7 +17,10 @@ pub(crate) async fn handle(
     if asked.endpoint_type != 1 {
         let response = DescribeClusterResponse {
             error_code: ErrorCode::MismatchedEndpointType.code(),
-            error_message: Some("this is a broker's endpoint".to_owned()),
+            error_message: Some(
+                "The request was sent to a broker endpoint, but asks for another endpoint type."
+                    .to_owned(),
+            ),
             endpoint_type: asked.endpoint_type,
             ..Default::default()
         };

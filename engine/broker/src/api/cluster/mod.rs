@@ -1,4 +1,4 @@
-//! The broker itself: versions, features, directories, quorum.
+//! Handlers for API versions, features, log directories and the controller quorum.
 
 pub(crate) mod add_raft_voter;
 pub(crate) mod alter_replica_log_dirs;

@@ -59,24 +59,29 @@ fn check(components: &[QuotaComponent]) -> Result<(), (ErrorCode, &'static str)>
     let invalid = |why| Err((ErrorCode::InvalidRequest, why));
     for component in components {
         if component.entity_type.is_empty() {
-            return invalid("the type of an entity is empty");
+            return invalid("The entity type must not be empty.");
         }
         if !ENTITIES.contains(&component.entity_type.as_str()) {
-            return Err((ErrorCode::UnsupportedVersion, "user, client-id or ip is expected"));
+            return Err((
+                ErrorCode::UnsupportedVersion,
+                "The entity type must be user, client-id or ip.",
+            ));
         }
         match (component.match_type, &component.matches) {
             (EXACT, Some(_)) | (DEFAULT | SPECIFIED, None) => {}
-            (EXACT, None) => return invalid("an exact match has no name to match"),
-            (DEFAULT | SPECIFIED, Some(_)) => return invalid("only an exact match has a name"),
-            _ => return invalid("the type of a match is 0 exact, 1 default or 2 specified"),
+            (EXACT, None) => return invalid("An exact match requires an entity name."),
+            (DEFAULT | SPECIFIED, Some(_)) => {
+                return invalid("Only an exact match may specify an entity name.");
+            }
+            _ => return invalid("The match type must be 0 (exact), 1 (default) or 2 (specified)."),
         }
     }
     if first_repeated(components.iter().map(|component| &component.entity_type)).is_some() {
-        return invalid("the filter names a type of entity twice");
+        return invalid("The filter contains a duplicate entity type.");
     }
     let has_ip = components.iter().any(|component| component.entity_type == "ip");
     if has_ip && components.len() > 1 {
-        return invalid("ip is not combined with user and client-id");
+        return invalid("The entity type ip cannot be combined with user or client-id.");
     }
     Ok(())
 }

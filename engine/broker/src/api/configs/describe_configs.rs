@@ -56,7 +56,7 @@ pub(crate) async fn handle(
             }
             RESOURCE_GROUP => group(topics, &resource.resource_name, shown),
             RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
-            _ => Err((ErrorCode::InvalidRequest, "there is nothing of this type")),
+            _ => Err((ErrorCode::InvalidRequest, "The resource type is not supported.")),
         };
         let mut described = DescribeConfigsResult {
             resource_type: resource.resource_type,
@@ -121,7 +121,7 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
     }
     let image = topics.image();
     let Some(topic) = image.topic(name) else {
-        return Err((ErrorCode::UnknownTopicOrPartition, "no such topic"));
+        return Err((ErrorCode::UnknownTopicOrPartition, "The topic does not exist."));
     };
     let on_broker = image.on_broker(topics.on_broker());
     let source = |value: &Value| match image.dynamic.get(value.name) {
@@ -139,7 +139,7 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
 /// A group that is not there may have settings, too.
 fn group(topics: Topics<'_>, id: &str, shown: Shown) -> Described {
     if id.is_empty() {
-        return Err((ErrorCode::InvalidRequest, "the group has no name"));
+        return Err((ErrorCode::InvalidRequest, "The group name must not be empty."));
     }
     let image = topics.image();
     let in_force = EffectiveConfig { on_topic: image.on_group(id), on_broker: topics.on_broker() };
@@ -183,7 +183,10 @@ fn entries(
 
 fn broker(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
     if !name.is_empty() && !topics.node().is_told_as(name) {
-        return Err((ErrorCode::InvalidRequest, "this broker has another id"));
+        return Err((
+            ErrorCode::InvalidRequest,
+            "The requested broker ID is not the ID of this broker.",
+        ));
     }
     if name.is_empty() {
         return Ok(broker_settings::of_all_brokers(&topics.image(), shown.synonyms));

@@ -1,4 +1,4 @@
-//! Settings and quotas.
+//! Handlers for configuration and client quotas.
 
 pub(crate) mod alter_configs;
 pub(crate) mod changes;

@@ -12,7 +12,7 @@ use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
 use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::{Entry, ShardPart};
 use crate::network::request::Request;
-use crate::observe::logging::remedy;
+use crate::observe::logging::{event, with_remedy};
 use crate::observe::stages::Stage;
 use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::replication::leader_throttle;
@@ -58,8 +58,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let part = if fetch.replica_id >= 0 {
         let may = Authorizer::of(request, || shard.image()).cluster(Operation::ClusterAction);
         if !shard.node.is_for_brokers(request.listener) || may.is_err() {
-            let why = "a client posed as a follower (replica id set); followers come through \
-                       inter.broker.listener.name, and need the right ClusterAction";
+            let why = "a client sent a fetch with a replica ID; followers must connect through \
+                 inter.broker.listener.name and need the ClusterAction permission";
             return Ok(Outcome::Close(why.to_owned()));
         }
         shard.replica_sessions.begin(request.peer, &fetch, request.version)
@@ -382,9 +382,10 @@ async fn read_with_disk(
                 let held = share.pieces[first_piece..].iter().map(SharedBytes::held_bytes);
                 may_hold = may_hold.saturating_sub(held.sum());
                 if let Err(error) = read {
-                    hosted.complain(&format!(
-                        "read at offset {offset} failed: {error}{}",
-                        remedy(&error)
+                    hosted.complain(&event!(
+                        "Failed to read from the log.",
+                        offset = offset,
+                        error = with_remedy(&error)
                     ));
                     result = FetchResult::refused(ErrorCode::KafkaStorageError);
                 }

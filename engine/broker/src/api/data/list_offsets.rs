@@ -4,6 +4,7 @@
 use crate::api::context::Partitions;
 use crate::metadata::named::repeated;
 use crate::network::request::Request;
+use crate::observe::logging::warning_of;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::response::read;
 use auth::acl::Operation;
@@ -170,7 +171,7 @@ async fn look_up(
         MAX_TIMESTAMP => match hosted.log.max_timestamp().await {
             Ok(timestamp) if timestamp >= 0 => timestamp,
             Ok(_) => return ListOffsetsPartitionResponse::default(),
-            Err(error) => return failed(&error),
+            Err(error) => return failed(&hosted.name, &error),
         },
         timestamp if timestamp >= 0 => timestamp,
         _ => return refused(ErrorCode::UnsupportedVersion),
@@ -178,11 +179,11 @@ async fn look_up(
     match hosted.log.find_timestamp(wanted, visible_end, unpacked).await {
         Ok(Some(found)) => at(found.offset, Some(found.timestamp)),
         Ok(None) => ListOffsetsPartitionResponse::default(),
-        Err(error) => failed(&error),
+        Err(error) => failed(&hosted.name, &error),
     }
 }
 
-fn failed(error: &storage::StorageError) -> ListOffsetsPartitionResponse {
-    crate::observe::logging::warning_of!(None, "lookup by time failed: {error}");
+fn failed(name: &str, error: &storage::StorageError) -> ListOffsetsPartitionResponse {
+    warning_of!(None, "Failed to look up an offset by timestamp.", partition = name, error = error);
     refused(ErrorCode::KafkaStorageError)
 }

@@ -1,4 +1,4 @@
-//! Records: Produce, Fetch, offsets by time and epoch, deletion.
+//! Handlers that write, read and delete records, and look up offsets by timestamp or epoch.
 
 pub(crate) mod delete_records;
 pub(crate) mod fetch;

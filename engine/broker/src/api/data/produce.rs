@@ -41,7 +41,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let partitions = produce.partitions().count();
     if partitions > PARTITIONS_PER_PRODUCE_MAX {
         let why = format!(
-            "a produce of {partitions} partitions; {PARTITIONS_PER_PRODUCE_MAX} at most are taken"
+            "the Produce request has {partitions} partitions, but the limit is \
+             {PARTITIONS_PER_PRODUCE_MAX}"
         );
         return Ok(Outcome::Close(why));
     }

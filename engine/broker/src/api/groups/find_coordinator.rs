@@ -74,7 +74,9 @@ async fn find(
         KEY_TYPE_GROUP => groups.partition_for(&key).await,
         KEY_TYPE_TRANSACTION => transactions.partition_for(&key).await,
         KEY_TYPE_SHARE => shares.partition_for(&key).await,
-        _ => return refused(key, ErrorCode::InvalidRequest, "unknown type of key"),
+        _ => {
+            return refused(key, ErrorCode::InvalidRequest, "The coordinator key type is unknown.");
+        }
     };
     match partition {
         Ok(partition) => match node.advertised_leader(request, &groups.image(), partition) {
@@ -85,8 +87,12 @@ async fn find(
                 port: i32::from(told.port),
                 ..Default::default()
             },
-            None => refused(key, ErrorCode::CoordinatorNotAvailable, "nobody leads its partition"),
+            None => refused(
+                key,
+                ErrorCode::CoordinatorNotAvailable,
+                "The coordinator's partition has no leader.",
+            ),
         },
-        Err(error) => refused(key, error, "the coordinator's internal topic cannot be made"),
+        Err(error) => refused(key, error, "The coordinator's internal topic cannot be created."),
     }
 }

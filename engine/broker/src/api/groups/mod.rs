@@ -1,4 +1,4 @@
-//! Consumer groups and their offsets.
+//! Handlers for consumer group membership and committed offsets.
 
 pub(crate) mod consumer_group_describe;
 pub(crate) mod consumer_group_heartbeat;

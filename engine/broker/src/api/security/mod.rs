@@ -1,4 +1,4 @@
-//! Rules, users, and logins where nobody has to.
+//! Handlers for ACLs, SCRAM credentials, and SASL requests on listeners without SASL.
 
 pub(crate) mod alter_user_scram_credentials;
 pub(crate) mod create_acls;

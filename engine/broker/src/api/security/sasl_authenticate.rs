@@ -10,7 +10,7 @@ pub(crate) async fn handle(request: &Request) -> Result<SaslAuthenticateResponse
     read::<SaslAuthenticateRequest>(request)?;
     let response = SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
-        error_message: Some("SASL is not served on this listener".to_owned()),
+        error_message: Some("SASL is not enabled on this listener.".to_owned()),
         ..Default::default()
     };
     Ok(response)

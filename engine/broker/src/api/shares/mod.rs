@@ -1,4 +1,4 @@
-//! Share groups: members, their records, where they are; and what brokers tell each other of that.
+//! Handlers for share groups (KIP-932): membership, fetches, offsets and persisted state.
 
 pub(crate) mod alter_share_group_offsets;
 pub(crate) mod delete_share_group_offsets;

@@ -51,7 +51,7 @@ fn shown(partition: i32, found: Result<Option<ShareState>, ErrorCode>) -> ReadSt
         },
         Ok(None) => ReadStatePartitionResult {
             error_code: ErrorCode::InvalidRequest.code(),
-            error_message: Some("no state of this group and partition was begun".to_owned()),
+            error_message: Some("The share partition has not been initialized.".to_owned()),
             ..nothing
         },
         Err(error) => ReadStatePartitionResult {

@@ -63,7 +63,7 @@ async fn acknowledge(
     let epoch = asked.share_session_epoch;
     if epoch == 0 {
         let error = ErrorCode::InvalidShareSessionEpoch;
-        return Err((error, "only a ShareFetch opens a session"));
+        return Err((error, "Only a ShareFetch request can open a share session."));
     }
     let mut named = Named::read(&authorizer, shares.image(), &asked.topics, &[]);
     // Who speaks of a partition does not fetch from it for that.

@@ -70,7 +70,7 @@ async fn fetch(
     let mut partitions = asked.topics.iter().flat_map(|topic| &topic.partitions);
     let says = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
     if asked.share_session_epoch == OPENS && says {
-        let why = "who opens a session has no records that it could speak of";
+        let why = "A request that opens a share session must not contain acknowledgements.";
         return Err((ErrorCode::InvalidRequest, why));
     }
     let epoch = asked.share_session_epoch;
@@ -144,7 +144,7 @@ pub(super) fn member_of(group: Option<&str>, id: Option<&str>) -> Result<Member,
         (Some(group), Some(id)) if !group.is_empty() && !id.is_empty() => {
             Ok(Member { group: group.to_owned(), id: id.to_owned() })
         }
-        _ => Err((ErrorCode::InvalidRequest, "the group or the member has no name")),
+        _ => Err((ErrorCode::InvalidRequest, "The group ID and the member ID must not be empty.")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Streams groups: the members of an application of Kafka Streams, and the topics that it has for itself.
+//! Handlers for streams groups (KIP-1071): Kafka Streams members and their internal topics.
 
 pub(crate) mod streams_group_describe;
 pub(crate) mod streams_group_heartbeat;

@@ -1,4 +1,4 @@
-//! Topics and their partitions.
+//! Handlers that describe and administer topics and partitions.
 
 pub(crate) mod alter_partition_reassignments;
 pub(crate) mod create_partitions;

@@ -1,4 +1,4 @@
-//! Idempotent and transactional producers.
+//! Handlers for idempotent and transactional producers.
 
 pub(crate) mod add_offsets_to_txn;
 pub(crate) mod add_partitions_to_txn;
