@@ -179,8 +179,7 @@ async fn until_place(
         if told_at.is_none_or(|at| now >= at + Duration::from_secs(10)) {
             told_at = Some(now);
             warning!(
-                "The connection limit is reached, so new connections wait; raise max.connections \
-                 or the open file limit (`ulimit -n`).",
+                "Connections wait at the limit; raise max.connections or `ulimit -n`.",
                 limit = limit,
                 listener = config.listeners[listener].name
             );

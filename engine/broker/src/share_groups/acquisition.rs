@@ -306,12 +306,8 @@ impl<'a> Work<'a> {
             if log.read_cached(from, take.bytes_max, below, &mut pieces) == Read::Miss
                 && let Err(error) = log.read_disk(from, take.bytes_max, below, &mut pieces).await
             {
-                let why = event!(
-                    "Failed to read from the log.",
-                    offset = from,
-                    error = with_remedy(&error)
-                );
-                hosted.complain(&why);
+                let why = with_remedy(&error);
+                hosted.complain(&event!("Failed to read the log.", offset = from, error = why));
                 return Err(ErrorCode::KafkaStorageError);
             }
             if shared.is_forgotten_since(began) {

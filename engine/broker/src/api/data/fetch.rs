@@ -383,7 +383,7 @@ async fn read_with_disk(
                 may_hold = may_hold.saturating_sub(held.sum());
                 if let Err(error) = read {
                     hosted.complain(&event!(
-                        "Failed to read from the log.",
+                        "Failed to read the log.",
                         offset = offset,
                         error = with_remedy(&error)
                     ));
