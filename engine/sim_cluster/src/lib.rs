@@ -9,35 +9,14 @@
 //! time.
 #![forbid(unsafe_code)]
 
-mod administrator;
-mod assigned;
-mod controller;
-mod controller_node;
-mod follower;
-mod kafka_follower;
-mod leaders;
-mod linearizable;
-mod members;
-mod movers;
-mod operators;
-mod patient;
-mod peer;
-mod pipelining;
-mod producers;
+mod clients;
+mod models;
 mod protocol;
-mod readers;
-mod replicated;
-mod sessions;
+mod scenarios;
 mod shape;
 mod shared;
-mod sharers;
-mod short_logs;
-mod topics;
-mod visitors;
-mod wake_ups;
-mod world;
 
-pub use replicated::{run_quorum, run_replicated};
+pub use scenarios::replicated::{run_quorum, run_replicated};
+pub use scenarios::world::run;
 pub use shape::USUAL_SEEDS;
 pub use shared::Outcome;
-pub use world::run;

@@ -1,7 +1,7 @@
 //! Readers in incremental fetch sessions (KIP-227): only what has changed is asked and told, and nothing is missed.
 
-use crate::peer::{FETCH_VERSION, Got, PATIENCE, Peer, got_of};
-use crate::readers::seen;
+use crate::clients::peer::{FETCH_VERSION, Got, PATIENCE, Peer, got_of};
+use crate::clients::readers::seen;
 use crate::shared::{Phase, Shared, is_for_now, tick};
 use model::ErrorCode;
 use sim::history::{Operation, Outcome as Ended, Step};

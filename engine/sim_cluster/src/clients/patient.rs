@@ -1,11 +1,11 @@
 //! A transactional producer that is alone with its id and has all the time it wants. Whatever befalls the brokers, none may
 //! refuse it for good: to an application that is an aborted transaction, or its end.
 
-use crate::leaders::{Leaders, TRANSACTION_KEY};
-use crate::peer::batch_of;
+use crate::clients::leaders::{Leaders, TRANSACTION_KEY};
+use crate::clients::peer::batch_of;
+use crate::clients::visitors::any_partition;
 use crate::protocol::Protocol;
 use crate::shared::{Shared, name_of, tick};
-use crate::visitors::any_partition;
 use model::{ErrorCode, Producer, ProducerId};
 use sim::history::{Operation, Outcome as Ended, Send, Step};
 use std::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! Producers: idempotent ones, transactional ones in both of Kafka's protocols, and workers that make outputs from inputs
 //! and commit how far they are in the same transaction.
 
-use crate::peer::{Peer, one_record};
+use crate::clients::peer::{Peer, one_record};
+use crate::clients::readers::seen;
 use crate::protocol::Protocol;
-use crate::readers::seen;
 use crate::shared::{IN, OUT, PLAIN, Phase, Shared, TOPICS, WORKERS, is_for_now, name_of, tick};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use runtime::timer;

@@ -1,6 +1,6 @@
 //! Serves the model of the controllers: one machine that speaks their protocol.
 
-use crate::controller::Controller;
+use crate::models::controller::Controller;
 use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::notify::Notify;

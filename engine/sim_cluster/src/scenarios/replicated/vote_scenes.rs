@@ -3,7 +3,7 @@
 use super::controller_scenes::log_of;
 use super::scenes::{WIDE, calmed};
 use super::*;
-use crate::peer::Peer;
+use crate::clients::peer::Peer;
 use client::{Connection, Settings};
 use model::{ErrorCode, LeaderEpoch};
 use wire::messages::*;

@@ -1,8 +1,8 @@
 //! What seeds meet too seldom, played step by step on whole brokers.
 
 use super::*;
-use crate::leaders::{GROUP_KEY, TRANSACTION_KEY};
-use crate::peer::{Peer, batch_of, one_record};
+use crate::clients::leaders::{GROUP_KEY, TRANSACTION_KEY};
+use crate::clients::peer::{Peer, batch_of, one_record};
 use model::{ErrorCode, LeaderEpoch, Producer, TopicRef};
 use wire::header::read_response_header;
 use wire::messages::*;

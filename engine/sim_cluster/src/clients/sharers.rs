@@ -1,7 +1,7 @@
 //! Members of a share group: what they have done with a record stays done, nothing is given too often, in the end every
 //! record was given to somebody, and what they rejected is in the dead letter queue, and nothing that they accepted.
 
-use crate::peer::{Got, Peer};
+use crate::clients::peer::{Got, Peer};
 use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now, tick};
 use model::{ErrorCode, RecordBatch, TopicId};
 use runtime::timer;
@@ -363,7 +363,7 @@ impl Member {
         let group = ShareOffsetsGroup { group_id: GROUP.to_owned(), topics: None };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![group], with_counts: false };
         let answer: DescribeShareGroupOffsetsResponse = self.peer.ask(&request, 1).await?;
-        let ends = crate::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
+        let ends = crate::clients::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
         let partitions = &answer.groups.first()?.topics.first()?.partitions;
         let is_done = partitions.len() == ends.len() && partitions.iter().all(|p| p.lag == 0);
         if is_done {

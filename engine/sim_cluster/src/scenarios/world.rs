@@ -1,13 +1,19 @@
 //! One run: a broker, its clients' machines, and what goes wrong.
 
-use crate::assigned::{self, Group};
-use crate::follower::{self, Follower};
-use crate::members::Told;
-use crate::producers::{self, Client};
+use crate::clients::assigned::{self, Group};
+use crate::clients::members;
+use crate::clients::members::Told;
+use crate::clients::movers;
+use crate::clients::pipelining;
+use crate::clients::producers::{self, Client};
+use crate::clients::readers;
+use crate::clients::sessions;
+use crate::clients::sharers::{self, Queue};
+use crate::clients::topics;
+use crate::clients::wake_ups;
 use crate::protocol::Protocol;
+use crate::scenarios::follower::{self, Follower};
 use crate::shared::{ADDRESS, BROKER, Outcome, Phase, Shared, TOPICS};
-use crate::sharers::{self, Queue};
-use crate::{members, movers, pipelining, readers, sessions, topics, wake_ups};
 use broker::config::Config;
 use broker::server::{self, HostResources};
 use runtime::random::Random;

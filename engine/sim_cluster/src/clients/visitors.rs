@@ -1,10 +1,10 @@
 //! The clients of a replicated cluster: producers of each kind, a group that commits, and readers.
 
-use crate::administrator::Administrator;
-use crate::controller_node::Node;
-use crate::leaders::{GROUP_KEY, Leaders, address_of};
-use crate::peer::batch_of;
-use crate::readers::seen;
+use crate::clients::administrator::Administrator;
+use crate::clients::leaders::{GROUP_KEY, Leaders, address_of};
+use crate::clients::peer::batch_of;
+use crate::clients::readers::seen;
+use crate::models::controller_node::Node;
 use crate::shared::{Phase, Shared, name_of, tick};
 use model::{BrokerId, ErrorCode, Producer, ProducerId};
 use sim::history::{Operation, Outcome as Ended, Record, Send, Step};

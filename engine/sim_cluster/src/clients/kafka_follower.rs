@@ -3,10 +3,10 @@
 //!
 //! While it is in sync it has all that was acknowledged, and it is never told to cut that off.
 
-use crate::controller::FOLLOWER;
-use crate::controller_node::{Node, now_ms};
-use crate::leaders::{Leaders, address_of};
-use crate::peer::{Peer, one_record};
+use crate::clients::leaders::{Leaders, address_of};
+use crate::clients::peer::{Peer, one_record};
+use crate::models::controller::FOLLOWER;
+use crate::models::controller_node::{Node, now_ms};
 use crate::shared::Shared;
 use metadata::image::PartitionImage;
 use model::{ErrorCode, LeaderEpoch, RecordBatch, TopicId, TopicRef};

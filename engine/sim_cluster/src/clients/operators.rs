@@ -1,9 +1,9 @@
 //! Operators who make, delete and look for the same topics at the same time, each at the controller that it takes for active.
 
-use crate::controller_node::PORT;
-use crate::leaders::address_of;
-use crate::linearizable::{Call, Told, is_linearizable};
-use crate::peer::Peer;
+use crate::clients::leaders::address_of;
+use crate::clients::peer::Peer;
+use crate::models::controller_node::PORT;
+use crate::models::linearizable::{Call, Told, is_linearizable};
 use crate::shared::{Shared, tick};
 use model::ErrorCode;
 use runtime::spawn;

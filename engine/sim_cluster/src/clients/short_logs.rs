@@ -1,7 +1,7 @@
 //! Replicated logs that forget. Each replica does that for itself, and whoever leads in the end has all that is not to be
 //! forgotten, and nothing that was aborted.
 
-use crate::leaders::Leaders;
+use crate::clients::leaders::Leaders;
 use crate::shape::Kind;
 use crate::shared::Shared;
 use model::{BatchBuilder, Compression, Producer};

@@ -1,7 +1,7 @@
 //! An operator who moves partitions between the directories of a broker, those of coordinators too. Other clients are
 //! not to notice.
 
-use crate::peer::Peer;
+use crate::clients::peer::Peer;
 use crate::shared::Shared;
 use model::ErrorCode;
 use std::net::SocketAddr;

@@ -2,8 +2,8 @@
 
 use super::scenes::{WIDE, calmed};
 use super::*;
-use crate::linearizable::Told;
-use crate::peer::{Peer, one_record};
+use crate::clients::peer::{Peer, one_record};
+use crate::models::linearizable::Told;
 use client::{Connection, Settings};
 use model::ErrorCode;
 use wire::messages::*;

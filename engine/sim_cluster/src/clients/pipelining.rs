@@ -1,6 +1,6 @@
 //! Clients that do not wait: many requests on their way on one connection, and answers that nobody reads.
 
-use crate::peer::{PATIENCE, Peer, one_record};
+use crate::clients::peer::{PATIENCE, Peer, one_record};
 use crate::shared::{IN, PLAIN, Shared, TOPICS, is_for_now, name_of, tick};
 use model::{ErrorCode, TopicRef};
 use sim::history::{Operation, Outcome as Ended, Send, Step};

@@ -1,7 +1,7 @@
 //! Members of groups in which the broker assigns, consumers (KIP-848) and threads of an application (KIP-1071): a
 //! partition is worked on by one of them at a time, and what was committed never goes back.
 
-use crate::peer::Peer;
+use crate::clients::peer::Peer;
 use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now, tick};
 use model::{ErrorCode, TopicId};
 use std::cell::RefCell;
@@ -289,7 +289,7 @@ impl Member {
     }
 
     async fn all_is_committed(&mut self) -> Option<bool> {
-        let ends = crate::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
+        let ends = crate::clients::sessions::ends_of(&mut self.peer, TOPICS[2]).await?;
         Some(ends.iter().all(|(partition, end)| self.group.committed(*partition) == *end))
     }
 }

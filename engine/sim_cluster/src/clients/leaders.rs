@@ -1,6 +1,6 @@
 //! Brokers as clients of a replicated cluster know them: who leads what, who coordinates whom, and what each was asked.
 
-use crate::peer::{Got, Peer, batch_of};
+use crate::clients::peer::{Got, Peer, batch_of};
 use crate::shared::{Shared, name_of};
 use model::{ErrorCode, LeaderEpoch, Producer, ProducerId};
 use sim::history::Send;

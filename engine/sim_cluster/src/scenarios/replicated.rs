@@ -13,19 +13,21 @@ mod scenes;
 #[cfg(test)]
 mod vote_scenes;
 
-use crate::administrator::{Administrator, Wanted};
-use crate::controller::Controller;
-use crate::controller_node::{self, CONTROLLER, Node, PORT};
-use crate::leaders::{Leaders, address_of};
-use crate::patient::{CLOCK_OFFSET_MS_MAX, write_patiently};
-use crate::shape::{Shape, TopicSettings};
-use crate::shared::{Outcome, Phase, Shared, name_of};
-use crate::short_logs::ShortLog;
-use crate::visitors::{
+use crate::clients::administrator::{Administrator, Wanted};
+use crate::clients::kafka_follower;
+use crate::clients::leaders::{Leaders, address_of};
+use crate::clients::movers;
+use crate::clients::operators;
+use crate::clients::patient::{CLOCK_OFFSET_MS_MAX, write_patiently};
+use crate::clients::short_logs::ShortLog;
+use crate::clients::visitors::{
     Commits, Controllers, OFFSETS_PARTITIONS, TOPICS, commit_and_look, read, read_whole, write,
     write_in_order, write_in_transactions,
 };
-use crate::{kafka_follower, movers, operators};
+use crate::models::controller::Controller;
+use crate::models::controller_node::{self, CONTROLLER, Node, PORT};
+use crate::shape::{Shape, TopicSettings};
+use crate::shared::{Outcome, Phase, Shared, name_of};
 use broker::config::Config;
 use broker::server::{self, HostResources};
 use model::{BrokerId, TopicId};

@@ -1,8 +1,8 @@
 //! Whoever waits for records is told as soon as there are some, on whichever shards they and their partitions are.
 
-use crate::peer::{Peer, one_record};
-use crate::readers::seen;
-use crate::sessions::ends_of;
+use crate::clients::peer::{Peer, one_record};
+use crate::clients::readers::seen;
+use crate::clients::sessions::ends_of;
 use crate::shared::{PLAIN, Shared, TOPICS, name_of, tick};
 use model::ErrorCode;
 use runtime::clock;

@@ -1,8 +1,8 @@
 //! Somebody who makes and deletes topics: what was made is there, with its records; what was deleted never comes back.
 
-use crate::peer::{Peer, one_record};
+use crate::clients::peer::{Peer, one_record};
+use crate::clients::sharers;
 use crate::shared::{Phase, Shared, TOPICS, is_for_now};
-use crate::sharers;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! Looks at a cluster whose brokers are its controllers, too, and has partitions change hands, as an operator does.
 
-use crate::controller_node::PORT;
-use crate::leaders::address_of;
+use crate::clients::leaders::address_of;
+use crate::models::controller_node::PORT;
 use crate::shape::TopicSettings;
 use client::{Cluster, Connection, Settings};
 use model::{ErrorCode, TopicId};

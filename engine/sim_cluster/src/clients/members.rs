@@ -1,6 +1,6 @@
 //! Members of a group that read, and commit how far they are: what was committed never goes back.
 
-use crate::peer::Peer;
+use crate::clients::peer::Peer;
 use crate::shared::{PLAIN, Phase, Shared, TOPICS, is_for_now};
 use model::ErrorCode;
 use runtime::timer;

@@ -1,6 +1,6 @@
 //! Readers: consumers that go on from where they are, and the last read of all.
 
-use crate::peer::{Got, Peer};
+use crate::clients::peer::{Got, Peer};
 use crate::shared::{Phase, Shared, TOPICS, is_for_now, name_of, tick};
 use model::ErrorCode;
 use sim::history::{FinalRead, Operation, Outcome as Ended, Record, Step};

@@ -1,9 +1,9 @@
 //! A shadow beside the broker: it copies through all that goes wrong, is itself killed and loses power, and in the end it
 //! has every record where the broker has it.
 
-use crate::peer::{Peer, one_record};
+use crate::clients::peer::{Peer, one_record};
+use crate::clients::topics;
 use crate::shared::{BROKER, Phase, Shared, TOPICS, name_of};
-use crate::topics;
 use broker::config::Config;
 use broker::server::{self, HostResources};
 use model::ErrorCode;

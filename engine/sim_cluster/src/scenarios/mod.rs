@@ -1,0 +1,7 @@
+//! Complete runs, which start brokers and clients and inject faults.
+//!
+//! In: a seed. Out: what was checked, or a panic. Never: real files, sockets or time.
+
+pub(crate) mod follower;
+pub(crate) mod replicated;
+pub(crate) mod world;
