@@ -151,10 +151,7 @@ async fn repair_dir(
         );
         if give_up == Some(GivenUp::Unreadable) && is_chosen(&name) {
             if damaged(found.partition) {
-                say!(
-                    "  the partition is also corrupt, so nothing was removed; run --truncate \
-                     first"
-                );
+                say!("  skipped: the partition is also corrupt; run --truncate first");
             } else if !in_memory.of(found.partition).is_empty() || is_hidden(dir, &in_memory) {
                 // They would not follow on a segment that has become shorter.
                 say!(
@@ -174,10 +171,7 @@ async fn repair_dir(
         }
         tell_changed(&examined, &chosen, name_of);
     } else if left && give_up.is_none() {
-        say!(
-            "nothing was changed; restore the files from a backup, or discard the corrupt data \
-             and all later records with --truncate"
-        );
+        say!("nothing was changed; restore the files from a backup, or run with --truncate");
     }
     Ok(left)
 }

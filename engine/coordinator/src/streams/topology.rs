@@ -60,9 +60,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
             return invalid(format!("subtopology {id} is defined twice"));
         }
         if !subtopology.source_topic_regex.is_empty() {
-            return invalid(format!(
-                "subtopology {id} subscribes by pattern, which is not supported; list the topics"
-            ));
+            return invalid(format!("subtopology {id} must list its topics, not use a pattern"));
         }
         let internal = || {
             let changelogs = subtopology.state_changelog_topics.iter();
@@ -106,10 +104,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), Refused> {
                 && group.source_topic_regex.is_empty()
         };
         if !subtopology.copartition_groups.iter().all(is_whole) {
-            return invalid(format!(
-                "a copartition group of subtopology {id} refers to a topic outside the \
-                 subtopology"
-            ));
+            return invalid(format!("subtopology {id} copartitions a topic it does not read"));
         }
         let joined = subtopology.copartition_groups.iter();
         let joined = joined.map(|g| g.source_topics.len() + g.repartition_source_topics.len());

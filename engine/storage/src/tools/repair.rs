@@ -129,11 +129,7 @@ async fn examine_partition(
             }
         };
         if base != next {
-            return Ok(Some(finding(
-                0,
-                next,
-                "the previous segment does not end at this segment's base offset",
-            )));
+            return Ok(Some(finding(0, next, "the previous segment ends at another offset")));
         }
         let gaps = segment.compacted.is_some();
         let plan = Walk { from: 0, offset: base, to: u64::MAX, check_crc: true, epoch, gaps };
@@ -153,11 +149,7 @@ async fn examine_partition(
             // Deleted, and about to be removed.
             Some(to) if to <= log_start => next = to,
             Some(to) if to != next => {
-                return Ok(Some(finding(
-                    walked.end,
-                    next,
-                    "the batch is invalid or has an unexpected offset",
-                )));
+                return Ok(Some(finding(walked.end, next, "the batch is invalid or out of order")));
             }
             Some(_) => {}
             None => {
