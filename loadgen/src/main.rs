@@ -6,28 +6,34 @@
 #![forbid(unsafe_code)]
 
 mod calibrate;
-mod ending;
-mod judge;
+mod cli;
+mod exit;
+mod experiments;
+mod histogram;
 mod load;
-mod many;
+mod numbers;
 mod options;
 mod redaction;
 mod report;
 mod run;
+mod secure_channel;
+mod session;
+mod statistics;
 mod terminal;
-mod work;
+mod verdict;
+mod workers;
 
 use crate::calibrate::{selftest, sink};
-use crate::ending::{Ending, Failure};
-use crate::many::{compare, durability, mix, plan, search, sweep};
-use crate::options::cli::{self, Cli, Command};
-use crate::run::session::on_runtime;
+use crate::cli::{self, Cli, Command};
+use crate::exit::{ExitStatus, Failure};
+use crate::experiments::{compare, durability, mix, plan, search, sweep};
 use crate::run::{embedded, execute, kafka_perf, record};
+use crate::session::on_runtime;
 use crate::terminal::status;
-use crate::work::agent;
+use crate::workers::agent;
 use std::process::ExitCode;
 
-fn dispatch(cli: Cli) -> Result<Ending, Failure> {
+fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
     let config = cli.run_args().and_then(|run| run.command_config.as_ref());
     if let Some(config) = config.filter(|config| !config.unused.is_empty()) {
         let mut names: Vec<_> =
@@ -40,7 +46,7 @@ fn dispatch(cli: Cli) -> Result<Ending, Failure> {
     }
     if let Some(run) = cli.run_args().filter(|run| run.dry_run) {
         terminal::print_lines(&run.outline());
-        return Ok(Ending::Fine);
+        return Ok(ExitStatus::Fine);
     }
     let choice = match cli.run_args() {
         Some(run) => run.io,
@@ -64,7 +70,7 @@ fn dispatch(cli: Cli) -> Result<Ending, Failure> {
         Some(Command::Schema) => report::schema(),
         Some(Command::Completion { shell }) => {
             cli::complete(shell);
-            Ok(Ending::Fine)
+            Ok(ExitStatus::Fine)
         }
     }
 }

@@ -2,15 +2,15 @@
 //! truth about a stall of known length.
 
 use crate::calibrate::sink::{Sink, Stall};
-use crate::ending::{Ending, Failure};
-use crate::judge::result::RunResult;
-use crate::many::statistics::median;
+use crate::exit::{ExitStatus, Failure};
+use crate::numbers::thousands;
 use crate::options::flags::parse_run;
 use crate::report::output::{Output, pretty};
-use crate::report::words::thousands;
 use crate::run::execute::execute;
-use crate::run::session::Session;
 use crate::run::target::Target;
+use crate::session::Session;
+use crate::statistics::median;
+use crate::verdict::result::RunResult;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -86,14 +86,14 @@ fn ceilings_of(measured: &[(u32, bool, Vec<RunResult>)]) -> Vec<Ceiling> {
         .collect()
 }
 
-pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<Ending, Failure> {
+pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStatus, Failure> {
     let output = Output::make(args.output.as_deref(), "selftest")?;
     let mut ceilings: Vec<(u32, bool, Vec<RunResult>)> =
         vec![(100, true, vec![]), (100, false, vec![]), (1024, true, vec![])];
     for round in 0..args.rounds {
         for (bytes, timed, results) in &mut ceilings {
             if session.is_interrupted() {
-                return Ok(Ending::Interrupted);
+                return Ok(ExitStatus::Interrupted);
             }
             let timing = if *timed { "" } else { "--without-timing" };
             let flags = format!("{CEILING_FLAGS} --record-size {bytes} {timing}");
@@ -147,5 +147,5 @@ pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<Ending, 
     output.write("selftest.json", &pretty(&json))?;
     output.write("report.txt", &text)?;
     let _ = std::io::stdout().write_all(text.as_bytes());
-    Ok(if honest { Ending::Fine } else { Ending::Invalid })
+    Ok(if honest { ExitStatus::Fine } else { ExitStatus::Invalid })
 }

@@ -1,16 +1,16 @@
 //! The options, by the names of Kafka's own tools where they have one; a scenario file has the same.
 
-use crate::judge::assertions::Assertion;
 use crate::load::keys::Keys;
 use crate::load::payload::PayloadKind;
 use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
 use crate::load::{Rate, Warmup, number, seconds};
+use crate::numbers::thousands;
+use crate::options::faults::{self, Fault};
 use crate::options::io;
-use crate::report::words::thousands;
-use crate::run::faults::{self, Fault};
-use crate::work::channel::Secret;
+use crate::secure_channel::Secret;
+use crate::verdict::assertions::Assertion;
 use clap::{Args as ClapArgs, ValueEnum};
 use client::{CommandConfig, Settings};
 use model::Compression;

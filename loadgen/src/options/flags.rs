@@ -1,6 +1,6 @@
 //! A run's options as a line of flags: read, and changed.
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::options::scenario;
 use clap::Parser;
@@ -47,7 +47,7 @@ pub(crate) fn variant(base: &Args, text: &str) -> Result<Args, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ending::Ending;
+    use crate::exit::ExitStatus;
     use crate::options::args::*;
 
     fn parsed(line: &str) -> Result<Args, Failure> {
@@ -77,7 +77,7 @@ mod tests {
             ("--consume-rate 5k --consumer-delay 1ms", "--consumer-delay"),
         ] {
             let failure = parsed(bad).expect_err(bad);
-            assert_eq!(failure.ending, Ending::BadUsage);
+            assert_eq!(failure.ending, ExitStatus::BadUsage);
             assert!(failure.why.contains(named), "{bad}: {}", failure.why);
         }
     }

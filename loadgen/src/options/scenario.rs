@@ -169,8 +169,8 @@ mod tests {
     fn a_plan_from_a_plan_keeps_its_target_but_for_what_is_asked_now() {
         let asked = |line: &str| {
             let line = line.split_whitespace().map(OsString::from);
-            match crate::options::cli::parse(line).unwrap().command {
-                Some(crate::options::cli::Command::Plan(args)) => args.asked(),
+            match crate::cli::parse(line).unwrap().command {
+                Some(crate::cli::Command::Plan(args)) => args.asked(),
                 other => panic!("{other:?}"),
             }
         };

@@ -2,9 +2,9 @@
 
 use super::charts::{Chart, Line, Scale, escape, heat, lines};
 use super::text::{anomaly_line, cluster_line, load_line, told_apart, trouble_lines};
-use super::words::{figure, thousands};
-use crate::judge::result::{LatencyFound, RunResult, Sample, StageFound};
-use crate::work::histogram::PERCENTILES;
+use crate::histogram::PERCENTILES;
+use crate::numbers::{figure, thousands};
+use crate::verdict::result::{LatencyFound, RunResult, Sample, StageFound};
 use std::fmt::Write as _;
 
 const STYLE: &str = "\
@@ -305,7 +305,7 @@ fn resources(result: &RunResult, body: &mut String) {
     } else {
         *body += &lines(&timeline(result, "Cores in use", "cores"), &drawn);
     }
-    let row = |name: &str, used: &crate::judge::result::ProcessUsed| {
+    let row = |name: &str, used: &crate::verdict::result::ProcessUsed| {
         vec![
             name.to_owned(),
             format!("{:.2}", used.cpu_s),

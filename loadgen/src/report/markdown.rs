@@ -1,8 +1,8 @@
 //! Markdown, for pull requests.
 
 use super::text::{io_backends, load_line, trouble_lines};
-use super::words::{figure, thousands};
-use crate::judge::result::RunResult;
+use crate::numbers::{figure, thousands};
+use crate::verdict::result::RunResult;
 use model::text::printable;
 use std::fmt::Write as _;
 
@@ -43,8 +43,9 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 /// What a run found, a line for each.
 fn rows(result: &RunResult) -> Vec<Vec<String>> {
     let latency = &result.latency;
-    let ms =
-        |found: &crate::judge::result::LatencyFound, at: usize| found.show(found.percentiles()[at]);
+    let ms = |found: &crate::verdict::result::LatencyFound, at: usize| {
+        found.show(found.percentiles()[at])
+    };
     vec![
         vec![
             "acknowledged".to_owned(),

@@ -1,6 +1,6 @@
 //! The files of a report, and their directory.
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::terminal::print_lines;
 use runtime::clock;
 use std::io::Write as _;

@@ -1,8 +1,8 @@
 //! The report as text, for the terminal.
 
-use super::words::{counted, figure, thousands};
-use crate::judge::result::{LatencyFound, ProcessUsed, RunResult};
-use crate::work::histogram::PERCENTILES;
+use crate::histogram::PERCENTILES;
+use crate::numbers::{counted, figure, thousands};
+use crate::verdict::result::{LatencyFound, ProcessUsed, RunResult};
 use model::text::printable;
 use std::fmt::Write as _;
 
@@ -360,7 +360,7 @@ fn judged(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(format!("verdict: {}", result.verdict));
 }
 
-pub(crate) fn anomaly_line(anomaly: &crate::judge::result::Anomaly) -> String {
+pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String {
     let mut line = format!("{}: {}-{}", anomaly.kind, anomaly.topic, anomaly.partition);
     if let Some(offset) = anomaly.offset {
         let _ = write!(line, " offset {offset}");
@@ -396,7 +396,7 @@ pub(crate) fn trouble_lines(result: &RunResult) -> Vec<String> {
     faults.chain(copies).collect()
 }
 
-fn fault_line(fault: &crate::judge::result::FaultFound, has_acks: bool) -> String {
+fn fault_line(fault: &crate::verdict::result::FaultFound, has_acks: bool) -> String {
     let at_least = if fault.outage_is_open { "at least " } else { "" };
     let outage = match fault.outage_s {
         None if has_acks => "no time without acknowledgements".to_owned(),

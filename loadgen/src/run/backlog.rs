@@ -1,9 +1,9 @@
 //! A backlog on purpose (`--backlog`): the groups stand still until so much lies unread, then read, and it is timed how long they
 //! take to catch up while the load goes on.
 
-use crate::judge::result::BacklogFound;
 use crate::options::args::Args;
-use crate::work::progress::Progress;
+use crate::verdict::result::BacklogFound;
+use crate::workers::progress::Progress;
 use runtime::clock::Nanos;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -95,7 +95,7 @@ impl Backlog {
 mod tests {
     use super::*;
     use crate::options::flags::parse_run;
-    use crate::work::progress::Window;
+    use crate::workers::progress::Window;
 
     #[test]
     fn a_backlog_grows_is_read_and_is_timed() {

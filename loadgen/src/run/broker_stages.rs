@@ -1,8 +1,8 @@
 //! Where a record's time goes within the broker: the histograms that Weir keeps of its stages, read from what
 //! it tells Prometheus at both ends of the measured time.
 
-use crate::judge::result::{LatencyFound, StageFound};
-use crate::work::histogram::Latency;
+use crate::histogram::Latency;
+use crate::verdict::result::{LatencyFound, StageFound};
 use client::http_get;
 use runtime::{clock, timer};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Which cluster is under load: its id, its brokers, and what software it says it is.
 
-use crate::judge::result::ClusterFound;
 use crate::run::target::Target;
+use crate::verdict::result::ClusterFound;
 use client::{Connection, http_get};
 use runtime::{clock, timer};
 use std::time::Duration;

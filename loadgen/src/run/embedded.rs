@@ -1,9 +1,9 @@
 //! The embedded cluster: child processes of this very program, with a temporary directory.
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::options::args::Args;
-use crate::run::faults::Fault;
-use crate::run::links::{Door, Links};
+use crate::options::faults::Fault;
+use crate::run::proxy::{ProxiedListener, Proxy};
 use crate::terminal::status;
 use model::text::Secrets;
 use runtime::fs::{self, TemporaryDir};
@@ -53,7 +53,7 @@ pub(crate) struct EmbeddedCluster {
     /// Set if its data go with it.
     temporary: Option<TemporaryData>,
     /// By which its brokers reach each other, if they are to be cut.
-    links: Option<Links>,
+    links: Option<Proxy>,
 }
 
 /// Brokers that were started again, and are yet to say that they serve. Who is not waited for any more is stopped.
@@ -126,16 +126,16 @@ struct Doors {
     /// Of brokers: each has one for the others alone only where its links may be cut.
     brokers: Vec<u16>,
     told: Vec<u16>,
-    links: Links,
+    links: Proxy,
 }
 
 impl Doors {
     fn make(count: usize) -> Result<Self, Failure> {
         let mut controllers = free_ports(2 * count)?;
         let brokers = controllers.split_off(count);
-        let door = |(at, port): (usize, &u16)| Door { broker: at % count, port: *port };
+        let door = |(at, port): (usize, &u16)| ProxiedListener { broker: at % count, port: *port };
         let doors = controllers.iter().chain(&brokers).enumerate().map(door);
-        let (links, told) = Links::open(count, doors.collect())?;
+        let (links, told) = Proxy::open(count, doors.collect())?;
         Ok(Self { controllers, brokers, told, links })
     }
 

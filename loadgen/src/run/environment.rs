@@ -1,7 +1,7 @@
 //! What the machine is, as far as /proc and /sys tell.
 
-use crate::judge::result::Environment;
 use crate::options::io;
+use crate::verdict::result::Environment;
 use model::text::redacted;
 use runtime::io_backend::{self, IoChoice};
 use std::path::Path;

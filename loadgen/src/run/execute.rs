@@ -1,30 +1,30 @@
 //! One run: topics, consumers, producers on schedule, faults, drain, result.
 
-use crate::ending::{Ending, Failure};
-use crate::judge::judging::{Cut, Found, ReadAgain, judge};
-use crate::judge::result::{
-    BacklogFound, ClusterFound, CopiesFound, Environment, FaultFound, RunResult,
-};
+use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
+use crate::options::faults::Fault;
 use crate::report;
 use crate::run::backlog::Backlog;
-use crate::run::copies::Copies;
-use crate::run::exposed::Exposed;
-use crate::run::faults::Fault;
+use crate::run::evaluation::{AbortReason, Measurements, ReadAgain, judge};
 use crate::run::lag::LagSampler;
+use crate::run::liveness::LivenessProbe;
+use crate::run::metrics_server::MetricsServer;
 use crate::run::monitor::Monitor;
-use crate::run::pulse::Pulse;
-use crate::run::session::Session;
+use crate::run::replicas::ReplicaMonitor;
 use crate::run::target::Target;
 use crate::run::topics::{Keeping, bootstrap, clean_up, settings_of, topics_of};
 use crate::run::{cluster, environment, registry};
-use crate::work::agent::Conductor;
-use crate::work::consumer::ConsumerOutcome;
-use crate::work::crew::{Crew, Job};
-use crate::work::layout::Layout;
-use crate::work::producer::ProducerOutcome;
-use crate::work::progress::{Interval, Progress, STOP_WITHIN, Window};
+use crate::session::Session;
+use crate::verdict::result::{
+    BacklogFound, ClusterFound, CopiesFound, Environment, FaultFound, RunResult,
+};
+use crate::workers::agent::Coordinator;
+use crate::workers::consumer::ConsumerOutcome;
+use crate::workers::layout::Layout;
+use crate::workers::pool::{Job, WorkerPool};
+use crate::workers::producer::ProducerOutcome;
+use crate::workers::progress::{Interval, Progress, STOP_WITHIN, Window};
 use client::within;
 use model::Compression;
 use runtime::clock::{self, Nanos};
@@ -61,7 +61,7 @@ const BATCH_OVERHEAD: usize = 61 + 40;
 const ENDLESS: Duration = Duration::from_secs(86_400);
 
 /// The default command: one run and its report.
-pub(crate) async fn run(args: Args, session: Session) -> Result<Ending, Failure> {
+pub(crate) async fn run(args: Args, session: Session) -> Result<ExitStatus, Failure> {
     let output = report::output::Output::make(args.output.as_deref(), "run")?;
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let ran = measure(&args, &target, &session, output.dir()).await;
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: Args, session: Session) -> Result<Ending, Failure>
     if result.embedded && std::env::args_os().len() == 1 {
         let _ = std::io::stdout().write_all(NEXT.as_bytes());
     }
-    Ok(Ending::of(result.exit_code))
+    Ok(ExitStatus::of(result.exit_code))
 }
 
 /// Runs once and leaves reports and raw data in `dir`.
@@ -227,7 +227,7 @@ async fn measure(
     session: &Session,
     dir: &Path,
 ) -> Result<(RunResult, Arc<Args>), Failure> {
-    let exposed = Exposed::default();
+    let exposed = MetricsServer::default();
     if let Some(address) = &args.metrics_listen {
         exposed.listen(address).map_err(Failure::usage)?;
     }
@@ -235,8 +235,8 @@ async fn measure(
     let args = Arc::clone(&ready.args);
     let progress = Arc::clone(&ready.job.progress);
     let mut crew = match &args.agents {
-        None => Workers::Here(Crew::start(ready.job.clone())?),
-        Some(agents) => Workers::Elsewhere(Conductor::start(ready.job.clone(), agents).await?),
+        None => Workers::Here(WorkerPool::start(ready.job.clone())?),
+        Some(agents) => Workers::Elsewhere(Coordinator::start(ready.job.clone(), agents).await?),
     };
     until_assigned(&args, &progress, &crew, session).await;
     if let Some(why) = progress.refused() {
@@ -265,7 +265,7 @@ async fn measure(
     let Watched { window, cut, mut sampler, faults, copies, backlog } = watched;
     let limit = drained_by(&args, window, cut.is_some());
     let drained = match &cut {
-        Some(Cut::Gone(_)) => None,
+        Some(AbortReason::Gone(_)) => None,
         _ => drain(&args, &mut sampler, &mut monitor, &ready.intervals, limit).await,
     };
     let _ = within(LAST_LOOK_WITHIN, sampler.sample()).await;
@@ -275,13 +275,13 @@ async fn measure(
     monitor.tick(&ready.intervals, &None);
     let again = ready.read_again(drained.is_some() && cut.is_none(), session).await;
     let is_interrupted = matches!(again, ReadAgain::Failed(_)) && session.is_interrupted();
-    let cut = cut.or(is_interrupted.then_some(Cut::Interrupted));
-    if !matches!(cut, Some(Cut::Gone(_))) {
+    let cut = cut.or(is_interrupted.then_some(AbortReason::Interrupted));
+    if !matches!(cut, Some(AbortReason::Gone(_))) {
         let cleaning = clean_up(&args, target, &ready.made, ready.job.run);
         let _ = within(CLEAN_UP_WITHIN, cleaning).await;
     }
     environment::complete(&mut ready.environment, monitor.stolen, args.io);
-    let found = Found {
+    let found = Measurements {
         args: &args,
         run: ready.job.run,
         seed: ready.job.seed,
@@ -312,7 +312,7 @@ async fn measure(
 struct Watched {
     /// What was measured in the end.
     window: Window,
-    cut: Option<Cut>,
+    cut: Option<AbortReason>,
     sampler: LagSampler,
     faults: Vec<FaultFound>,
     copies: Option<CopiesFound>,
@@ -336,10 +336,10 @@ async fn watch(
     let faults = RefCell::new(Vec::new());
     let servers = ready.job.servers.split(',').map(str::to_owned);
     let brokers = servers.chain(ready.job.layout.leaders.iter().cloned());
-    let pulse = Pulse::new(progress, args.client(), brokers, args.drain_timeout);
+    let pulse = LivenessProbe::new(progress, args.client(), brokers, args.drain_timeout);
     let work = async {
-        let mut cut: Option<(Nanos, Cut)> = None;
-        let is_late = |cut: &(Nanos, Cut)| clock::now() > cut.0 + ENDED_WITHIN;
+        let mut cut: Option<(Nanos, AbortReason)> = None;
+        let is_late = |cut: &(Nanos, AbortReason)| clock::now() > cut.0 + ENDED_WITHIN;
         while crew.is_producing() && !cut.as_ref().is_some_and(is_late) {
             session.until(monitor.next_wake()).await;
             monitor.tick(&ready.intervals, &sampler.borrow());
@@ -351,11 +351,11 @@ async fn watch(
             if let Some(held) = held {
                 crew.hold_consumers(held);
             }
-            let refused = || progress.refused().cloned().map(Cut::Refused);
-            let interrupted = || session.is_interrupted().then_some(Cut::Interrupted);
+            let refused = || progress.refused().cloned().map(AbortReason::Refused);
+            let interrupted = || session.is_interrupted().then_some(AbortReason::Interrupted);
             if cut.is_none()
                 && let Some(why) =
-                    interrupted().or_else(refused).or_else(|| pulse.gone().map(Cut::Gone))
+                    interrupted().or_else(refused).or_else(|| pulse.gone().map(AbortReason::Gone))
             {
                 cut = Some((clock::now(), why));
                 crew.stop();
@@ -369,7 +369,7 @@ async fn watch(
     let look = keep_sampling(&sampler, &watching, args.lag_interval);
     let suffer = suffer_all(ready, target, &watching, &suffering, &faults);
     let listen = pulse.watch(&watching, &suffering);
-    let copies = Copies::of(&ready.job.layout);
+    let copies = ReplicaMonitor::of(&ready.job.layout);
     let count = copies.watch(args, target.servers(), &watching);
     let (cut, _) = both(work, both(look, both(suffer, both(listen, count)))).await;
     let planned = progress.window();
@@ -395,8 +395,8 @@ async fn watch(
 
 /// Workers on this machine, or on others.
 pub(crate) enum Workers {
-    Here(Crew),
-    Elsewhere(Conductor),
+    Here(WorkerPool),
+    Elsewhere(Coordinator),
 }
 
 impl Workers {
@@ -477,7 +477,7 @@ impl Workers {
         }
     }
 
-    fn clocks(&self) -> Vec<crate::judge::result::AgentClock> {
+    fn clocks(&self) -> Vec<crate::verdict::result::AgentClock> {
         match self {
             Self::Here(_) => Vec::new(),
             Self::Elsewhere(conductor) => conductor.clocks(),

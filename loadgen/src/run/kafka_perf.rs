@@ -1,19 +1,19 @@
 //! `loadgen kafka-perf`: does what Kafka's performance tools do, and prints as they do, so that scripts can switch.
 
-use crate::ending::{Ending, Failure};
-use crate::judge::result::{LatencyFound, RunResult};
+use crate::exit::{ExitStatus, Failure};
 use crate::options::args::Args;
 use crate::options::flags::parse_run;
 use crate::options::kafka_perf::{ConsumerPerf, KafkaPerfArgs, Tool};
 use crate::report::output::Output;
 use crate::run::execute::{Ready, execute};
-use crate::run::session::Session;
 use crate::run::target::Target;
 use crate::run::topics::clean_up;
+use crate::session::Session;
 use crate::terminal::print_lines;
 use crate::terminal::status;
-use crate::work::crew::Crew;
-use crate::work::progress::{Progress, STOP_WITHIN};
+use crate::verdict::result::{LatencyFound, RunResult};
+use crate::workers::pool::WorkerPool;
+use crate::workers::progress::{Progress, STOP_WITHIN};
 use client::{Connection, start_offsets};
 use runtime::{clock, timer};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ async fn read_only(
     }
     let (progress, run) = (Arc::clone(&ready.job.progress), ready.job.run);
     let began = clock::now();
-    let mut crew = Crew::start(ready.job)?;
+    let mut crew = WorkerPool::start(ready.job)?;
     let (mut joined_at, mut last) = (None, (began, 0));
     let timeout = Duration::from_millis(tool.timeout);
     while last.1 < tool.messages && !session.is_interrupted() && !crew.consumers_gone() {
@@ -91,7 +91,7 @@ async fn read_only(
     })
 }
 
-pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<Ending, Failure> {
+pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<ExitStatus, Failure> {
     let parse = |flags: Result<Vec<String>, String>| -> Result<Args, Failure> {
         parse_run(flags.map_err(Failure::usage)?.into_iter().map(Into::into))
     };
@@ -111,13 +111,13 @@ pub(crate) async fn run(args: KafkaPerfArgs, session: Session) -> Result<Ending,
             let began_ms = clock::unix_ms();
             let found = read_only(&args, &tool, &session).await?;
             print_lines(&consumer_lines(&tool, began_ms, &found));
-            Ok(if found.records == 0 { Ending::Invalid } else { Ending::Fine })
+            Ok(if found.records == 0 { ExitStatus::Invalid } else { ExitStatus::Fine })
         }
     }
 }
 
 /// One run with its whole report; the tool's own line is all that goes to standard output.
-async fn measured(args: Args, session: &Session) -> Result<(RunResult, Ending), Failure> {
+async fn measured(args: Args, session: &Session) -> Result<(RunResult, ExitStatus), Failure> {
     let output = Output::make(None, "kafka-perf")?;
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let result = execute(&args, &target, session, output.dir()).await;
@@ -126,7 +126,7 @@ async fn measured(args: Args, session: &Session) -> Result<(RunResult, Ending), 
     for why in &result.invalid {
         status!("INVALID: {why}");
     }
-    let ending = Ending::of(result.exit_code);
+    let ending = ExitStatus::of(result.exit_code);
     Ok((result, ending))
 }
 

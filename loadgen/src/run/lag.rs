@@ -2,14 +2,14 @@
 //! committed. The two are kept apart: the first is how far work is behind, the second what would be
 //! done again.
 
-use crate::judge::result::{GroupLag, PartitionFound, PlaceLag};
-use crate::many::statistics::theil_sen;
 use crate::options::args::Args;
 use crate::report::csv;
 use crate::report::output::Growing;
-use crate::work::consumer::group_id;
-use crate::work::layout::Layout;
-use crate::work::progress::Progress;
+use crate::statistics::theil_sen;
+use crate::verdict::result::{GroupLag, PartitionFound, PlaceLag};
+use crate::workers::consumer::group_id;
+use crate::workers::layout::Layout;
+use crate::workers::progress::Progress;
 use client::{
     Connection, committed_offsets, end_offsets, find_coordinator, leaders_of, open_any, within,
 };

@@ -1,18 +1,18 @@
 //! Watches a run from the main thread: the series, the heat map, the histogram logs, usage at the
 //! window's edges, and a line a second for whoever looks on.
 
-use crate::judge::result::{Heat, Sample, StageFound};
+use crate::histogram::Latency;
 use crate::load::schedule::Plan;
 use crate::options::args::Args;
 use crate::report::output::Growing;
 use crate::run::broker_stages::StageCounts;
-use crate::run::exposed::Exposed;
 use crate::run::lag::LagSampler;
+use crate::run::metrics_server::MetricsServer;
 use crate::run::screen::{Screen, Seen};
-use crate::run::settling::{Second, has_settled};
 use crate::run::target::Target;
-use crate::work::histogram::Latency;
-use crate::work::progress::{INTERVAL, Interval, Kind, Progress, Window};
+use crate::run::warmup::{Second, has_settled};
+use crate::verdict::result::{Heat, Sample, StageFound};
+use crate::workers::progress::{INTERVAL, Interval, Kind, Progress, Window};
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
 use runtime::clock::{self, Nanos};
@@ -82,7 +82,7 @@ pub(crate) struct Monitor<'t> {
     /// The series as it grows: what a killed loadgen leaves.
     kept: Growing,
     /// What is told while it goes on.
-    exposed: Exposed,
+    exposed: MetricsServer,
     opened: Option<Taken>,
     closed: bool,
     pub(crate) own: UsageSpan,
@@ -110,7 +110,7 @@ impl<'t> Monitor<'t> {
         target: &'t Target,
         window: Window,
         dir: &Path,
-        exposed: Exposed,
+        exposed: MetricsServer,
     ) -> Self {
         let now = clock::now();
         let edge =

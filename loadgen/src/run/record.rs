@@ -1,13 +1,13 @@
 //! `loadgen record`: keeps when a topic's records came, how large they were and which shared a key, for `--replay`.
 
-use crate::ending::{Ending, Failure};
+use crate::exit::{ExitStatus, Failure};
+use crate::load::envelope::ENVELOPE_BYTES;
 use crate::load::recording::{Recorded, text_of};
-use crate::report::words::{counted, thousands};
-use crate::run::session::Session;
+use crate::numbers::{counted, thousands};
 use crate::run::topics::bootstrap;
+use crate::session::Session;
 use crate::terminal::print_lines;
-use crate::work::envelope::ENVELOPE_BYTES;
-use crate::work::reader;
+use crate::workers::reader;
 use client::{CommandConfig, Connection, Settings, describe, end_offsets, start_offsets};
 use model::RecordBatch;
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ pub(crate) struct RecordArgs {
 }
 
 /// Reads the end of a topic and writes the recording.
-pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<Ending, Failure> {
+pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus, Failure> {
     let mut settings = Settings::plaintext("loadgen");
     if let Some(config) = &args.command_config {
         settings.security = Arc::clone(&config.security);
@@ -51,7 +51,7 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<Ending, Fa
     let mut records = Vec::new();
     for (partition, leader) in (0..).zip(&view.leaders) {
         if session.is_interrupted() {
-            return Ok(Ending::Interrupted);
+            return Ok(ExitStatus::Interrupted);
         }
         let read = read_end(leader, &settings, (&args.topic, partition), each, salt).await;
         records.extend(read.map_err(Failure::unreachable)?);
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<Ending, Fa
     std::fs::write(&path, text_of(&records))
         .map_err(|error| Failure::own(format!("{}: {error}", path.display())))?;
     print_lines(&told(&records, &path.display().to_string()));
-    Ok(Ending::Fine)
+    Ok(ExitStatus::Fine)
 }
 
 /// What was kept, and what to do with it.

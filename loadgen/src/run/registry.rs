@@ -1,6 +1,6 @@
 //! A schema registry, told of what the values are (`--schema-registry`).
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::load::payload::PayloadKind;
 use crate::options::args::Args;
 use client::Settings;

@@ -1,9 +1,9 @@
 //! A run on the whole terminal (`--full-screen`): what a line a second has no room for.
 
-use crate::judge::result::Sample;
+use crate::histogram::Latency;
+use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
-use crate::report::words::{counted, thousands};
-use crate::work::histogram::Latency;
+use crate::verdict::result::Sample;
 use model::text::{printable, redacted};
 use ratatui::backend::CrosstermBackend;
 use ratatui::crossterm::cursor::{Hide, Show};

@@ -1,11 +1,11 @@
 //! The cluster under load: one of the user's, or an embedded broker; what it uses, and what faults do
 //! to it.
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::options::args::Args;
+use crate::options::faults::{Action, Fault, FaultTarget};
 use crate::options::io;
 use crate::run::embedded::EmbeddedCluster;
-use crate::run::faults::{Action, Fault, Whom};
 use client::{Cluster, Settings, leaders_of};
 use model::text::redacted;
 use runtime::io_backend::IoChoice;
@@ -91,7 +91,7 @@ impl Target {
     }
 
     /// Which of the embedded brokers is meant. During an election that is none yet.
-    pub(crate) async fn find(&self, whom: Whom, topics: &[String]) -> Result<usize, String> {
+    pub(crate) async fn find(&self, whom: FaultTarget, topics: &[String]) -> Result<usize, String> {
         let until = clock::now() + Duration::from_secs(10);
         loop {
             match self.find_now(whom, topics).await {
@@ -101,12 +101,12 @@ impl Target {
         }
     }
 
-    async fn find_now(&self, whom: Whom, topics: &[String]) -> Result<usize, String> {
+    async fn find_now(&self, whom: FaultTarget, topics: &[String]) -> Result<usize, String> {
         if self.pids().len() < 2 {
             return Ok(0);
         }
         let settings = Settings::plaintext("loadgen");
-        if whom == Whom::Controller {
+        if whom == FaultTarget::Controller {
             let mut cluster = Cluster::open(&self.servers, &settings).await?;
             let asked = DescribeQuorumRequest::of_metadata();
             let told: DescribeQuorumResponse = cluster.ask(&asked).await?;

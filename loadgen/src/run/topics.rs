@@ -1,9 +1,9 @@
 //! The topics of a run: found or made, and removed with its groups afterwards.
 
-use crate::ending::Failure;
+use crate::exit::Failure;
 use crate::options::args::Args;
 use crate::run::target::Target;
-use crate::work::consumer::group_id;
+use crate::workers::consumer::group_id;
 use client::{Cluster, Connection, Settings, TopicView, create, delete, describe, open_any};
 use std::collections::BTreeMap;
 use wire::messages::{

@@ -1,0 +1,136 @@
+//! The command line: the options of a single run, or a subcommand with its own options.
+
+use crate::exit::Failure;
+use crate::options::args::Args;
+use crate::options::scenario;
+use clap::{Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap_complete::Shell;
+use std::ffi::OsString;
+use std::io::Write as _;
+
+/// Offers a load on schedule (open loop), consumes it, verifies it, and reports latency from the
+/// planned send time.
+///
+/// Exit codes: 0 fine; 1 bad usage; 2 an objective (--assert) missed; 3 records lost, repeated,
+/// reordered or damaged; 4 invalid run (the generator was the bottleneck, or the rate was not
+/// reached); 5 cluster unreachable or refusing; 6 a comparison found a regression; 7 an objective
+/// cannot be judged; 8 loadgen's own side failed; 130 interrupted.
+#[derive(Parser, Debug)]
+#[command(
+    name = "loadgen",
+    version = weir::VERSION,
+    max_term_width = 110,
+    args_override_self = true,
+    args_conflicts_with_subcommands = true,
+    subcommand_precedence_over_arg = true
+)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Option<Command>,
+    #[command(flatten)]
+    pub(crate) run: Args,
+}
+
+/// What to do; without a command: one run.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Find the highest rate that keeps an objective, by doubling, bisection and confirmation
+    Search(crate::experiments::search::SearchArgs),
+    /// Run every combination of some options, and show what each costs
+    Sweep(crate::experiments::sweep::SweepArgs),
+    /// Run A and B interleaved, and say with confidence intervals what differs
+    Compare(crate::experiments::compare::CompareArgs),
+    /// Run several loads on one cluster at the same time, and judge each by itself
+    Mix(crate::experiments::mix::MixArgs),
+    /// acks x durability x keys: throughput, latency, and what kill -9 and a power cut lose of acknowledged records
+    Durability(crate::experiments::durability::DurabilityArgs),
+    /// Size a cluster from measurements of this machine, and check the prediction
+    Plan(Box<crate::experiments::plan::PlanArgs>),
+    /// Keep a topic's gaps, sizes and keys, to replay them (--replay)
+    Record(crate::run::record::RecordArgs),
+    /// Do what Kafka's performance tools do, with their arguments and output
+    KafkaPerf(crate::options::kafka_perf::KafkaPerfArgs),
+    /// Write a run's reports again from its result.json, or lay several runs over each other
+    Report(crate::report::ReportArgs),
+    /// Make a page of all runs in a folder, with what changed over time
+    Site(crate::report::multi_run::SiteArgs),
+    /// Offer a share of a run that another loadgen conducts (--agents)
+    Agent(crate::workers::agent::AgentArgs),
+    /// How fast this generator is against a broker that only answers
+    Selftest(crate::calibrate::selftest::SelftestArgs),
+    /// Print the JSON schema of result.json
+    Schema,
+    /// Print a script that completes loadgen's options in a shell
+    Completion {
+        #[arg(value_enum)]
+        shell: Shell,
+    },
+}
+
+/// Commands that make runs, with an example of each. They take every option of a run, which stand once, in `loadgen --help`.
+const MANY: [(&str, &str); 6] = [
+    ("search", "loadgen search --partitions 12 --assert 'e2e.p99<=10ms'"),
+    ("sweep", "loadgen sweep --vary partitions=1,3,12 --vary acks=1,all --rate 20k"),
+    ("compare", "loadgen compare '--linger-ms 0' '--linger-ms 5' --rate 20k"),
+    (
+        "mix",
+        "loadgen mix --load '--rate 5k' --load '--rate 50MB --record-size 10k' --partitions 12",
+    ),
+    ("durability", "loadgen durability --duration 5s"),
+    (
+        "plan",
+        "loadgen plan --target-rate 40k..50k..80k --retention 24h\n         loadgen plan --from loadgen-results/*-plan*/plan.json --retention 72h",
+    ),
+];
+
+/// The command line, with the help of each command about itself.
+pub(crate) fn command() -> clap::Command {
+    let run = Args::augment_args(clap::Command::new("run"));
+    let of_run: Vec<clap::Id> = run.get_arguments().map(|arg| arg.get_id().clone()).collect();
+    MANY.iter().fold(Cli::command(), |command, (name, example)| {
+        command.mut_subcommand(name, |verb| {
+            let hide = |arg: clap::Arg| if of_run.contains(arg.get_id()) { arg.hide(true) } else { arg };
+            verb.mut_args(hide).after_help(format!(
+                "Every option of a run can be given as well: loadgen --help lists them.\n\nExample: {example}"
+            ))
+        })
+    })
+}
+
+/// Writes the script for a shell.
+pub(crate) fn complete(shell: Shell) {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command(), "loadgen", &mut script);
+    let _ = std::io::stdout().write_all(&script);
+}
+
+/// Reads the command line, with its scenario or workload file put in front of its flags.
+pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Failure> {
+    let args = scenario::expand(args.into_iter().collect()).map_err(Failure::usage)?;
+    let matched = command().try_get_matches_from(args);
+    let cli = matched.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
+        if !error.use_stderr() {
+            let _ = error.print();
+            std::process::exit(0);
+        }
+        Failure::of_clap(&error)
+    })?;
+    cli.run_args().map_or(Ok(()), Args::check).map_err(Failure::usage)?;
+    Ok(cli)
+}
+
+impl Cli {
+    /// The options of the runs that it asks for, if it does.
+    pub(crate) fn run_args(&self) -> Option<&Args> {
+        match &self.command {
+            None => Some(&self.run),
+            Some(Command::Search(args)) => Some(&args.run),
+            Some(Command::Sweep(args)) => Some(&args.run),
+            Some(Command::Compare(args)) => Some(&args.run),
+            Some(Command::Mix(args)) => Some(&args.run),
+            Some(Command::Durability(args)) => Some(&args.run),
+            Some(Command::Plan(args)) => Some(&args.run),
+            Some(_) => None,
+        }
+    }
+}

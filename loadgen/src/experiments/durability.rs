@@ -1,0 +1,294 @@
+//! `loadgen durability`: acks x sync level x keys, with what each costs and what kill -9 and a power cut lose.
+
+use crate::exit::{ExitStatus, Failure};
+use crate::numbers::thousands;
+use crate::options::args::Args;
+use crate::options::flags::with_flags;
+use crate::redaction;
+use crate::report::output::{Output, pretty};
+use crate::report::{html, markdown};
+use crate::run::execute::execute;
+use crate::run::target::Target;
+use crate::session::Session;
+use crate::terminal::status;
+use crate::verdict::result::RunResult;
+
+/// What an answer of the broker promises to survive.
+const LEVELS: [&str; 3] = ["memory", "os", "disk"];
+
+/// `loadgen durability`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct DurabilityArgs {
+    #[command(flatten)]
+    pub(crate) run: Args,
+}
+
+/// One cell of the matrix.
+#[derive(Clone, Debug, Default, serde::Serialize)]
+struct Cell {
+    acks: &'static str,
+    level: &'static str,
+    keyed: bool,
+    acknowledged_per_s: f64,
+    schedule_met: f64,
+    produce_p50_ms: Option<f64>,
+    produce_p99_ms: Option<f64>,
+    end_to_end_p99_ms: Option<f64>,
+    broker_cpu_s_per_million_records: Option<f64>,
+    verdict: String,
+    /// Of the run with kill -9 of the broker, of several the one that leads most: acknowledged (with acks=0: sent) and not
+    /// there afterwards.
+    killed_lost: Option<u64>,
+    killed_outage_s: Option<f64>,
+    killed_verdict: Option<String>,
+    /// The same where all brokers lose their power at once.
+    power_cut_lost: Option<u64>,
+    power_cut_outage_s: Option<f64>,
+    power_cut_verdict: Option<String>,
+    /// Of each of these runs: records that were lost, repeated, out of order or damaged; `None`: it has proved nothing.
+    wrong: Vec<Option<u64>>,
+}
+
+/// What befalls an embedded cluster in the middle of a run of its own.
+const FAULTS: [(&str, &str); 2] = [("killed", "kill"), ("power-cut", "power-cut")];
+
+impl Cell {
+    /// What went wrong in the runs with a fault, besides loss.
+    fn otherwise_wrong(&self) -> Option<u64> {
+        let all: Option<u64> = self.wrong.iter().copied().sum();
+        Some(all? - self.killed_lost? - self.power_cut_lost?)
+    }
+
+    /// What went wrong in each run whose records were promised to survive; `None` where that is not known. kill -9 is survived
+    /// by all but memory, a power cut only by the disk. acks=0 promises nothing, and acks=1 nothing of `brokers` of which
+    /// another one may lead then.
+    fn promised(&self, brokers: u32) -> impl Iterator<Item = Option<u64>> {
+        let is_promised = self.acks == "all" || (self.acks == "1" && brokers == 1);
+        let survives = [self.level != "memory", self.level == "disk"];
+        let runs = self.wrong.iter().zip(survives);
+        runs.filter(move |(_, survives)| is_promised && *survives).map(|(wrong, _)| *wrong)
+    }
+}
+
+/// How the whole matrix ends.
+fn ending_of(cells: &[Cell], brokers: u32) -> ExitStatus {
+    let all: Vec<Option<u64>> = cells.iter().flat_map(|cell| cell.promised(brokers)).collect();
+    if all.iter().flatten().any(|wrong| *wrong > 0) {
+        ExitStatus::RecordsLostOrRepeated
+    } else if all.contains(&None) {
+        ExitStatus::Invalid
+    } else {
+        ExitStatus::Fine
+    }
+}
+
+pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitStatus, Failure> {
+    let output = Output::make(args.run.output.as_deref(), "durability")?;
+    let embedded = args.run.bootstrap_server.is_none();
+    // Another broker's sync level is its own affair: one column, as it is.
+    let levels: &[&str] = if embedded { &LEVELS } else { &["as it is"] };
+    let mut cells = Vec::new();
+    let total = 6 * levels.len();
+    for acks in ["0", "1", "all"] {
+        for level in levels {
+            for keyed in [false, true] {
+                if session.is_interrupted() {
+                    break;
+                }
+                let mut flags = vec![format!("--acks={acks}")];
+                flags.push(format!("--key={}", if keyed { "zipf:100000,1.1" } else { "none" }));
+                if embedded {
+                    flags.push(format!("--topic-config=weir.durability={level}"));
+                }
+                let name = format!(
+                    "acks-{acks}_{}_{}",
+                    level.replace(' ', "-"),
+                    if keyed { "keyed" } else { "unkeyed" }
+                );
+                let result = one(&args.run, &flags, &output, &name, &session).await?;
+                let mut suffered = Vec::new();
+                for (what, fault) in FAULTS.iter().filter(|_| embedded) {
+                    let middle = args.run.duration.as_secs_f64() / 2.0;
+                    let mut flags = flags.clone();
+                    flags.push(format!("--fault={fault}@{middle}s+{}s", middle.min(0.5)));
+                    let name = format!("{name}_{what}");
+                    suffered.push(one(&args.run, &flags, &output, &name, &session).await?);
+                }
+                let cell = cell(acks, level, keyed, &result, &suffered);
+                status!(
+                    "{:>2}/{total} acks={acks:<3} {level:<8} {:<7} {:>10}/s  produce p99 {} ms  lost by kill -9: {}, by a power \
+                     cut: {}",
+                    cells.len() + 1,
+                    if keyed { "keyed" } else { "unkeyed" },
+                    thousands(cell.acknowledged_per_s),
+                    cell.produce_p99_ms.map_or("-".to_owned(), |ms| format!("{ms:.2}")),
+                    told(cell.killed_lost),
+                    told(cell.power_cut_lost)
+                );
+                cells.push(cell);
+            }
+        }
+    }
+    report(&args, &cells, &output)?;
+    Ok(match session.is_interrupted() {
+        true => ExitStatus::Interrupted,
+        false => ending_of(&cells, args.run.brokers),
+    })
+}
+
+fn told(lost: Option<u64>) -> String {
+    lost.map_or("not known".to_owned(), |lost| thousands(lost as f64))
+}
+
+async fn one(
+    args: &Args,
+    flags: &[String],
+    output: &Output,
+    name: &str,
+    session: &Session,
+) -> Result<RunResult, Failure> {
+    let mut run = with_flags(args, flags)?;
+    run.quiet = true;
+    let dir = output.part(name)?;
+    let target = Target::of(&run)?;
+    execute(&run, &target, session, &dir).await
+}
+
+fn cell(
+    acks: &'static str,
+    level: &str,
+    keyed: bool,
+    result: &RunResult,
+    suffered: &[RunResult],
+) -> Cell {
+    let acked = acks != "0";
+    let level = LEVELS.iter().copied().find(|known| *known == level).unwrap_or("as it is");
+    let outage = |run: &RunResult| run.faults.first()?.outage_s.map(|(from, to)| to - from);
+    let lost = |run: &RunResult| {
+        let was_made = run.faults.first().is_some_and(|fault| fault.error.is_none());
+        (was_made && run.verification.complete).then_some(run.verification.lost)
+    };
+    let wrong = |run: &RunResult| {
+        let found = &run.verification;
+        Some(lost(run)? + found.duplicated + found.out_of_order + found.damaged)
+    };
+    let (killed, power_cut) = (suffered.first(), suffered.get(1));
+    Cell {
+        acks,
+        level,
+        keyed,
+        acknowledged_per_s: result.throughput.acknowledged_per_s,
+        schedule_met: result.throughput.schedule_met,
+        produce_p50_ms: result.latency.produce.p50_ms.filter(|_| acked),
+        produce_p99_ms: result.latency.produce.p99_ms.filter(|_| acked),
+        end_to_end_p99_ms: result.latency.end_to_end.p99_ms,
+        broker_cpu_s_per_million_records: result
+            .resources
+            .broker
+            .as_ref()
+            .and_then(|used| used.cpu_s_per_million_records),
+        verdict: result.verdict.clone(),
+        killed_lost: killed.and_then(lost),
+        killed_outage_s: killed.and_then(outage),
+        killed_verdict: killed.map(|run| run.verdict.clone()),
+        power_cut_lost: power_cut.and_then(lost),
+        power_cut_outage_s: power_cut.and_then(outage),
+        power_cut_verdict: power_cut.map(|run| run.verdict.clone()),
+        wrong: suffered.iter().map(wrong).collect(),
+    }
+}
+
+fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), Failure> {
+    let head = [
+        "acks",
+        "answered when in",
+        "keys",
+        "acked/s",
+        "met %",
+        "produce p50",
+        "produce p99",
+        "e2e p99",
+        "broker CPU s/M",
+        "lost by kill -9",
+        "outage s",
+        "lost by a power cut",
+        "outage s",
+        "repeated, reordered or damaged by either",
+        "verdict without a fault",
+    ];
+    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
+    let rows: Vec<Vec<String>> = cells
+        .iter()
+        .map(|cell| {
+            vec![
+                cell.acks.to_owned(),
+                cell.level.to_owned(),
+                if cell.keyed { "zipf" } else { "none" }.to_owned(),
+                thousands(cell.acknowledged_per_s),
+                format!("{:.1}", cell.schedule_met * 100.0),
+                ms(cell.produce_p50_ms),
+                ms(cell.produce_p99_ms),
+                ms(cell.end_to_end_p99_ms),
+                ms(cell.broker_cpu_s_per_million_records),
+                told(cell.killed_lost),
+                cell.killed_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
+                told(cell.power_cut_lost),
+                cell.power_cut_outage_s.map_or("-".to_owned(), |s| format!("{s:.2}")),
+                told(cell.otherwise_wrong()),
+                cell.verdict.clone(),
+            ]
+        })
+        .collect();
+    let json = serde_json::json!({
+        "format": "weir-loadgen-durability", "format_version": 2,
+        "command": crate::run::environment::command(),
+        "commit": crate::run::environment::commit(),
+        "options": redaction::options(&args.run), "cells": cells,
+    });
+    output.write("durability.json", &pretty(&json))?;
+    let copies = match args.run.brokers {
+        1 => "There is one broker, with one copy.".to_owned(),
+        brokers => format!(
+            "There are {brokers} brokers; kill -9 meets the one that leads most, a power cut all of them at once."
+        ),
+    };
+    let notes = format!(
+        "{copies} Every record is numbered; a lost one was acknowledged (with acks=0: sent, which promises nothing) and is not \
+         there after a restart. A power cut takes what is only in memory, and here leaves what a disk has been given: a real one \
+         may take that, too, unless it was synced, which the broker's own power-cut test tries."
+    );
+    let body = format!(
+        "<h1>loadgen durability</h1><p class=\"lead\">What each promise costs, and what it keeps. Latencies in ms.</p>{}<p>{notes}</p>",
+        html::table(&head, &rows)
+    );
+    output.write("report.html", &html::page("loadgen durability", &body))?;
+    let text = format!("### loadgen durability\n\n{}\n{notes}\n", markdown::table(&head, &rows));
+    output.write("report.md", &text)?;
+    crate::report::output::show(&text, output.dir());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_was_promised_can_be_broken() {
+        let lost = |acks, level, by_kill, by_power_cut, brokers| {
+            let wrong = vec![Some(by_kill), Some(by_power_cut)];
+            let ending = ending_of(&[Cell { acks, level, wrong, ..Cell::default() }], brokers);
+            assert_ne!(ending, ExitStatus::Invalid, "all is known");
+            ending == ExitStatus::RecordsLostOrRepeated
+        };
+        for acks in ["1", "all"] {
+            assert!(lost(acks, "os", 1, 0, 1) && lost(acks, "disk", 0, 1, 1));
+            assert!(!lost(acks, "os", 0, 1, 1) && !lost(acks, "memory", 1, 1, 1));
+        }
+        assert!(!lost("0", "disk", 1, 1, 1));
+        assert!(!lost("1", "disk", 1, 1, 3), "another one leads, which may lack it");
+        assert!(lost("all", "disk", 1, 0, 3) && lost("all", "disk", 0, 1, 3));
+        let unknown =
+            Cell { acks: "all", level: "disk", wrong: vec![Some(0), None], ..Cell::default() };
+        assert_eq!(ending_of(&[unknown], 1), ExitStatus::Invalid);
+    }
+}

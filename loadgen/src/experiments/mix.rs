@@ -1,0 +1,131 @@
+//! `loadgen mix`: runs several workloads on one cluster concurrently and evaluates each separately.
+
+use crate::exit::{ExitStatus, Failure};
+use crate::numbers::{figure, thousands};
+use crate::options::args::Args;
+use crate::options::flags::variant;
+use crate::report::multi_run::{NamedRun, laid_over};
+use crate::report::output::Output;
+use crate::report::{html, markdown};
+use crate::run::execute::execute;
+use crate::run::target::Target;
+use crate::session::{Session, StartBarrier};
+use crate::terminal::status;
+use crate::verdict::result::RunResult;
+use model::text::redacted;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// `loadgen mix`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct MixArgs {
+    /// Flags of one load beyond the common ones, in quotes, or a scenario file; give it once for each
+    #[arg(
+        long = "load",
+        allow_hyphen_values = true,
+        required = true,
+        value_name = "FLAGS",
+        help_heading = "Loads"
+    )]
+    loads: Vec<String>,
+    #[command(flatten)]
+    pub(crate) run: Args,
+}
+
+/// Runs all loads side by side; they begin to measure at the same moment.
+pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, Failure> {
+    let loads: Result<Vec<Args>, Failure> =
+        args.loads.iter().map(|text| variant(&args.run, text)).collect();
+    let loads = loads?;
+    let output = Output::make(args.run.output.as_deref(), "mix")?;
+    let target = Target::of(&args.run).inspect_err(|_| output.abandon())?;
+    let together = Rc::new(StartBarrier::of(loads.len()));
+    let found: RefCell<Vec<Option<Result<RunResult, Failure>>>> =
+        RefCell::new(loads.iter().map(|_| None).collect());
+    status!("{} loads at once: each has a line when it is done", loads.len());
+    let one = async |number: usize, load: &Args| {
+        let dir = output.part(&format!("load-{}", number + 1))?;
+        let session = session.together_with(&together);
+        execute(load, &target, &session, &dir).await
+    };
+    let all = loads.iter().enumerate().map(|(number, load)| {
+        let (found, together, one) = (&found, &together, &one);
+        async move {
+            let result = one(number, load).await;
+            if result.is_err() {
+                // The others do not wait for it.
+                together.leave();
+            }
+            found.borrow_mut()[number] = Some(result);
+        }
+    });
+    runtime::all(all.collect()).await;
+    let mut runs = Vec::new();
+    for (text, result) in args.loads.iter().zip(found.into_inner()) {
+        runs.push(NamedRun { name: redacted(text), result: result.expect("all have ended")? });
+    }
+    report(&runs, &output)?;
+    let endings = runs.iter().map(|run| ExitStatus::of(run.result.exit_code));
+    Ok(endings.max_by_key(|ending| gravity(*ending)).unwrap_or(ExitStatus::Fine))
+}
+
+/// What one load ended with is said of the whole if nothing worse happened to another.
+fn gravity(ending: ExitStatus) -> usize {
+    const RISING: [ExitStatus; 5] = [
+        ExitStatus::Inconclusive,
+        ExitStatus::ObjectiveMissed,
+        ExitStatus::Invalid,
+        ExitStatus::Unreachable,
+        ExitStatus::RecordsLostOrRepeated,
+    ];
+    match ending {
+        ExitStatus::Fine => 0,
+        ExitStatus::Interrupted => RISING.len() + 2,
+        other => RISING.iter().position(|known| *known == other).unwrap_or(RISING.len()) + 1,
+    }
+}
+
+const HEAD: [&str; 7] =
+    ["load", "acked/s", "produce p50 ms", "p99 ms", "end-to-end p99 ms", "largest lag", "verdict"];
+
+fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
+    let row = |NamedRun { name, result }: &NamedRun| {
+        vec![
+            name.clone(),
+            thousands(result.throughput.acknowledged_per_s),
+            figure(result.latency.produce.p50_ms),
+            figure(result.latency.produce.p99_ms),
+            figure(result.latency.end_to_end.p99_ms),
+            thousands(result.max_lag() as f64),
+            result.verdict.clone(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
+    let note = "The loads ran at the same time: processor and memory in the report of each are those of all together.";
+    let body = format!(
+        "<h1>{} loads at once</h1>{}<p>{note}</p>{}",
+        runs.len(),
+        html::table(&HEAD, &rows),
+        laid_over(runs)
+    );
+    output.write("report.html", &html::page("loadgen: loads at once", &body))?;
+    let text = format!("{}\n{note}\n", markdown::table(&HEAD, &rows));
+    output.write("report.md", &text)?;
+    crate::report::output::show(&text, output.dir());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_records_weigh_more_than_a_missed_objective() {
+        use ExitStatus::{
+            Fine, Interrupted, Invalid, ObjectiveMissed, OwnFailure, RecordsLostOrRepeated,
+        };
+        let rising =
+            [Fine, ObjectiveMissed, Invalid, RecordsLostOrRepeated, OwnFailure, Interrupted];
+        assert!(rising.windows(2).all(|pair| gravity(pair[0]) < gravity(pair[1])));
+    }
+}

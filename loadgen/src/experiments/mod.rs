@@ -1,0 +1,8 @@
+//! Commands that combine several runs: search, sweep, compare, mix, durability and plan.
+
+pub(crate) mod compare;
+pub(crate) mod durability;
+pub(crate) mod mix;
+pub(crate) mod plan;
+pub(crate) mod search;
+pub(crate) mod sweep;

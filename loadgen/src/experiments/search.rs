@@ -1,0 +1,503 @@
+//! `loadgen search`: the highest rate that a cluster sustains under an objective.
+//!
+//! Doubling until it fails, bisection, then the highest rate that passed is confirmed several times.
+//! What comes out is an interval, never the mean of an oscillation. A trial in which the generator was
+//! the bottleneck says nothing about the cluster, and is told as that.
+
+use crate::exit::{ExitStatus, Failure};
+use crate::load::{Rate, number, seconds};
+use crate::numbers::thousands;
+use crate::options::args::Args;
+use crate::options::flags::with_flags;
+use crate::redaction;
+use crate::report::charts::{Chart, Line, Scale, lines};
+use crate::report::output::{Output, pretty};
+use crate::report::{html, markdown};
+use crate::run::execute::execute;
+use crate::run::target::Target;
+use crate::session::Session;
+use crate::terminal::status;
+use crate::verdict::result::RunResult;
+use model::text::printable;
+
+/// Without an objective of the user's.
+const DEFAULT_OBJECTIVE: &str = "e2e.p99<=25ms";
+/// Looks at the lag in each trial, at least.
+const LAG_SAMPLES: u32 = 20;
+/// Below this rate nothing is looked for.
+const RATE_MIN: f64 = 10.0;
+/// Share of the plan from which a rate was reached.
+const RATE_MET: f64 = 0.99;
+/// A trial that says nothing about the cluster is made so often.
+const TRIES: u32 = 3;
+
+/// `loadgen search`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct SearchArgs {
+    /// Rate to begin with, in records per second
+    #[arg(long, default_value = "10k", value_parser = rate, help_heading = "Search")]
+    from: f64,
+    /// Rate not to go beyond
+    #[arg(long, default_value = "100M", value_parser = rate, help_heading = "Search")]
+    max: f64,
+    /// How near the passing and the failing rate must come, in percent
+    #[arg(long, default_value = "5%", value_parser = percent, help_heading = "Search")]
+    tolerance: f64,
+    /// How often the result must pass again
+    #[arg(long, default_value_t = 3, help_heading = "Search")]
+    confirm: u32,
+    /// How long each confirmation measures [default: as --duration]
+    #[arg(long, value_parser = duration, help_heading = "Search")]
+    confirm_duration: Option<f64>,
+    #[command(flatten)]
+    pub(crate) run: Args,
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    number(text).filter(|rate| *rate >= 1.0).ok_or_else(|| "expected records per second".to_owned())
+}
+
+fn percent(text: &str) -> Result<f64, String> {
+    let value = number(text.strip_suffix('%').unwrap_or(text)).map(|percent| percent / 100.0);
+    value.filter(|share| (0.001..=1.0).contains(share)).ok_or_else(|| "expected percent".to_owned())
+}
+
+fn duration(text: &str) -> Result<f64, String> {
+    seconds(text).ok().filter(|s| *s > 0.0).ok_or_else(|| "expected a duration, as 30s".to_owned())
+}
+
+/// The outcome of a trial at one rate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+pub(crate) enum TrialOutcome {
+    Pass,
+    Fail,
+    /// Nothing about the cluster: the generator could not offer it, or something else was in the way.
+    Invalid,
+    /// There were too few records for the objective: another try would say no more.
+    TooFew,
+}
+
+/// One trial.
+#[derive(Clone, Debug, serde::Serialize)]
+struct Trial {
+    number: usize,
+    phase: &'static str,
+    rate: f64,
+    said: TrialOutcome,
+    why: String,
+    achieved_per_s: f64,
+    produce_p99_ms: Option<f64>,
+    end_to_end_p99_ms: Option<f64>,
+    max_lag_records: i64,
+    broker_cpu_s_per_million_records: Option<f64>,
+}
+
+/// Whether a run kept its objectives, and if not, why.
+pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
+    let verified = &result.verification;
+    if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0 {
+        return (TrialOutcome::Fail, "records lost, repeated, reordered or damaged".to_owned());
+    }
+    let missed = result.objectives.iter().find(|objective| objective.outcome != "PASS");
+    let growing = result.lag.groups.iter().find(|group| group.trend == "growing");
+    let own = result.bottleneck.as_deref() == Some("generator");
+    // A generator's delay makes latencies longer, never shorter: what passes with it passes without.
+    if own && missed.is_none() && growing.is_none() && result.throughput.schedule_met >= RATE_MET {
+        return (TrialOutcome::Pass, "in spite of the generator's own delay".to_owned());
+    }
+    if own {
+        return (TrialOutcome::Invalid, "the generator was the bottleneck".to_owned());
+    }
+    if let Some(why) = result.invalid.first() {
+        let said = if result.throughput.schedule_met < RATE_MET {
+            TrialOutcome::Fail
+        } else {
+            TrialOutcome::Invalid
+        };
+        return (said, why.clone());
+    }
+    if let Some(missed) = missed {
+        if missed.outcome == "INCONCLUSIVE" && missed.found.is_some() {
+            let why = format!("{}: the generator's own delay may have cost it", missed.objective);
+            return (TrialOutcome::Invalid, why);
+        }
+        if missed.outcome == "INCONCLUSIVE" {
+            let why = format!(
+                "{} cannot be judged over {:.1} s, for there are too few records: raise --duration or --from, or ask \
+                 for a lower percentile",
+                missed.objective, result.measured_s
+            );
+            return (TrialOutcome::TooFew, why);
+        }
+        let found = missed.found.map_or("nothing".to_owned(), |value| format!("{value:.3}"));
+        return (
+            TrialOutcome::Fail,
+            format!("{}: {} (found {found})", missed.objective, missed.outcome),
+        );
+    }
+    match growing {
+        Some(group) => (TrialOutcome::Fail, format!("the lag of group {} grew", group.group)),
+        None => (TrialOutcome::Pass, String::new()),
+    }
+}
+
+/// Where the search stands: pure, so that it is tested without a cluster.
+#[derive(Debug)]
+struct Search {
+    passes: Vec<f64>,
+    /// Lowest rate that failed or could not be offered.
+    failed: Option<(f64, TrialOutcome)>,
+    tolerance: f64,
+    max: f64,
+    from: f64,
+}
+
+/// Rates are round: what is told is what was offered.
+fn round(rate: f64) -> f64 {
+    let step = if rate >= 10_000.0 { 100.0 } else { 1.0 };
+    (rate / step).round() * step
+}
+
+impl Search {
+    fn new(from: f64, max: f64, tolerance: f64) -> Self {
+        Self { passes: Vec::new(), failed: None, tolerance, max, from: from.min(max) }
+    }
+
+    /// The highest rate that passed, below whatever failed.
+    fn passed(&self) -> Option<f64> {
+        let limit = self.failed.map_or(f64::INFINITY, |(failed, _)| failed);
+        self.passes.iter().copied().filter(|rate| *rate < limit).reduce(f64::max)
+    }
+
+    /// The rate to try next, or `None` if the bracket is narrow enough.
+    fn rate(&self) -> Option<f64> {
+        match (self.passed(), self.failed) {
+            (None, None) => Some(self.from),
+            (Some(passed), None) if passed >= self.max => None,
+            (Some(passed), None) => Some(round(passed * 2.0).min(self.max)),
+            (None, Some((failed, _))) if failed <= RATE_MIN => None,
+            // Less would say as little: the machine is too busy, or too slow, to measure with.
+            (None, Some((_, TrialOutcome::Invalid | TrialOutcome::TooFew))) => None,
+            (None, Some((failed, _))) => Some(round(failed / 2.0).max(RATE_MIN)),
+            (Some(passed), Some((failed, _))) => {
+                // The middle of rates is the geometric one.
+                let middle = round((passed * failed).sqrt());
+                let narrow = failed / passed <= 1.0 + self.tolerance;
+                (!narrow && passed < middle && middle < failed).then_some(middle)
+            }
+        }
+    }
+
+    fn learn(&mut self, rate: f64, said: TrialOutcome) {
+        if said == TrialOutcome::Pass {
+            self.passes.push(rate);
+            // A pass above a failure: the failure was noise, or this is; confirmation will tell.
+            self.failed = self.failed.filter(|(failed, _)| *failed > rate);
+        } else if self.failed.is_none_or(|(failed, _)| rate < failed) {
+            self.failed = Some((rate, said));
+        }
+    }
+}
+
+struct Searching<'s> {
+    args: &'s SearchArgs,
+    session: &'s Session,
+    output: &'s Output,
+    trials: Vec<Trial>,
+    last: Option<RunResult>,
+}
+
+impl Searching<'_> {
+    /// Tries a rate until something is known of it.
+    async fn judged(&mut self, rate: f64, phase: &'static str) -> Result<TrialOutcome, Failure> {
+        let mut said = TrialOutcome::Invalid;
+        for _ in 0..TRIES {
+            said = self.trial(rate, phase).await?;
+            if said != TrialOutcome::Invalid || self.session.is_interrupted() {
+                break;
+            }
+        }
+        Ok(said)
+    }
+
+    async fn trial(&mut self, rate: f64, phase: &'static str) -> Result<TrialOutcome, Failure> {
+        let mut run = self.args.run.clone();
+        run.rate = Rate::Records(rate);
+        if let (Some(long), "confirm") = (self.args.confirm_duration, phase) {
+            run.duration = std::time::Duration::from_secs_f64(long);
+        }
+        if run.assert.is_empty() && run.consumer_count() > 0 {
+            run.assert.push(DEFAULT_OBJECTIVE.parse().expect("an objective"));
+        }
+        run.quiet = true;
+        // Whether lag grows is told by its slope, which wants samples.
+        run.lag_interval = run.lag_interval.min(run.duration / LAG_SAMPLES);
+        let number = self.trials.len() + 1;
+        let dir = self.output.part(&format!("trial-{number:02}"))?;
+        // A broker of its own for each trial: none inherits what another left behind.
+        let target = Target::of(&run)?;
+        let result = execute(&run, &target, self.session, &dir).await?;
+        let (said, why) = match self.session.is_interrupted() {
+            true => (TrialOutcome::Invalid, "interrupted".to_owned()),
+            false => judge(&result),
+        };
+        let trial = Trial {
+            number,
+            phase,
+            rate,
+            said,
+            why,
+            achieved_per_s: result.throughput.acknowledged_per_s,
+            produce_p99_ms: result.latency.produce.p99_ms,
+            end_to_end_p99_ms: result.latency.end_to_end.p99_ms,
+            max_lag_records: result.max_lag(),
+            broker_cpu_s_per_million_records: result
+                .resources
+                .broker
+                .as_ref()
+                .and_then(|used| used.cpu_s_per_million_records),
+        };
+        let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2}"));
+        status!(
+            "{phase:<8} {:>12}/s  {said:?}  p99 ms: produce {}, e2e {}  lag {}  {}",
+            thousands(rate),
+            ms(trial.produce_p99_ms),
+            ms(trial.end_to_end_p99_ms),
+            trial.max_lag_records,
+            trial.why
+        );
+        self.trials.push(trial);
+        self.last = Some(result);
+        Ok(said)
+    }
+}
+
+pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus, Failure> {
+    if args.run.rate_profile != crate::load::schedule::Profile::Constant {
+        return Err(Failure::usage("search looks for a constant rate: leave out --rate-profile"));
+    }
+    // Flags that do not fit together are told before the first trial.
+    with_flags(&args.run, &[])?;
+    let output = Output::make(args.run.output.as_deref(), "search")?;
+    let mut search = Search::new(args.from, args.max, args.tolerance);
+    let mut searching = Searching {
+        args: &args,
+        session: &session,
+        output: &output,
+        trials: Vec::new(),
+        last: None,
+    };
+    let looked = look(&mut searching, &mut search).await;
+    // Whatever ends the search, what it found stays.
+    let confirmed = looked.as_ref().ok().copied().flatten();
+    report(&args, &searching, &search, confirmed, &output)?;
+    looked?;
+    let too_few = searching.trials.iter().any(|trial| trial.said == TrialOutcome::TooFew);
+    let nothing = searching.trials.iter().all(|trial| trial.said == TrialOutcome::Invalid);
+    Ok(match confirmed {
+        _ if session.is_interrupted() => ExitStatus::Interrupted,
+        Some(_) => ExitStatus::Fine,
+        None if too_few || nothing => ExitStatus::Inconclusive,
+        None => ExitStatus::ObjectiveMissed,
+    })
+}
+
+/// Brackets, bisects and confirms; the confirmed rate, if there is one.
+async fn look(searching: &mut Searching<'_>, search: &mut Search) -> Result<Option<f64>, Failure> {
+    let (confirm, session) = (searching.args.confirm, searching.session);
+    loop {
+        while let Some(rate) = search.rate() {
+            let both = search.passed().is_some() && search.failed.is_some();
+            let phase = if both { "bisect" } else { "bracket" };
+            let said = searching.judged(rate, phase).await?;
+            if session.is_interrupted() {
+                return Ok(None);
+            }
+            search.learn(rate, said);
+        }
+        let Some(rate) = search.passed() else { return Ok(None) };
+        let mut passes = 0;
+        while passes < confirm {
+            let said = searching.judged(rate, "confirm").await?;
+            if session.is_interrupted() {
+                return Ok(None);
+            }
+            if said != TrialOutcome::Pass {
+                // The bracket is narrowed again below it.
+                search.learn(rate, said);
+                break;
+            }
+            passes += 1;
+        }
+        if passes >= confirm {
+            return Ok(Some(rate));
+        }
+    }
+}
+
+fn report(
+    args: &SearchArgs,
+    searching: &Searching<'_>,
+    search: &Search,
+    confirmed: Option<f64>,
+    output: &Output,
+) -> Result<(), Failure> {
+    let trials = &searching.trials;
+    let objectives: Vec<String> = if args.run.assert.is_empty() {
+        vec![DEFAULT_OBJECTIVE.to_owned()]
+    } else {
+        args.run.assert.iter().map(ToString::to_string).collect()
+    };
+    let above = search.failed.map(|(rate, said)| match said {
+        TrialOutcome::Invalid | TrialOutcome::TooFew => {
+            format!("{}/s could not be judged: the cluster may do more", thousands(rate))
+        }
+        _ => format!("{}/s failed", thousands(rate)),
+    });
+    let headline = match confirmed {
+        Some(rate) => format!(
+            "{} records/s sustained ({} confirmations passed); {}",
+            thousands(rate),
+            args.confirm,
+            above.clone().unwrap_or_else(|| "nothing above it was tried".to_owned())
+        ),
+        None => {
+            let best = search.passed().map_or("none passed".to_owned(), |rate| {
+                format!("{} records/s passed", thousands(rate))
+            });
+            let why = trials.last().map(|trial| trial.why.as_str()).unwrap_or_default();
+            format!(
+                "no rate was confirmed under {}; {best}; at the end: {why}",
+                objectives.join(", ")
+            )
+        }
+    };
+    let lowest_fail = trials
+        .iter()
+        .filter(|t| t.said == TrialOutcome::Fail)
+        .map(|t| t.rate)
+        .fold(f64::INFINITY, f64::min);
+    let mixed = trials.iter().any(|t| t.said == TrialOutcome::Pass && t.rate > lowest_fail);
+    let note =
+        if mixed { " A rate passed above one that failed: the machine is noisy." } else { "" };
+    let head =
+        ["trial", "phase", "rate", "said", "acked/s", "produce p99 ms", "e2e p99 ms", "lag", "why"];
+    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
+    let rows: Vec<Vec<String>> = trials
+        .iter()
+        .map(|t| {
+            vec![
+                t.number.to_string(),
+                t.phase.to_owned(),
+                thousands(t.rate),
+                format!("{:?}", t.said),
+                thousands(t.achieved_per_s),
+                ms(t.produce_p99_ms),
+                ms(t.end_to_end_p99_ms),
+                t.max_lag_records.to_string(),
+                t.why.clone(),
+            ]
+        })
+        .collect();
+    let mut chart =
+        Chart::new("The knee: latency by offered rate", "records/s offered (log)", "p99 ms (log)");
+    (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
+    let points = |said: TrialOutcome| -> Vec<(f64, f64)> {
+        let matching = trials.iter().filter(|t| t.said == said);
+        matching.filter_map(|t| Some((t.rate, t.end_to_end_p99_ms.or(t.produce_p99_ms)?))).collect()
+    };
+    let drawn = [
+        Line::new("passed", points(TrialOutcome::Pass)).dots(),
+        Line::new("failed", points(TrialOutcome::Fail)).dots(),
+        Line::new("not judged", points(TrialOutcome::Invalid)).dots().hollow(),
+    ];
+    let shares: Vec<(&str, String)> = confirmed.map_or_else(Vec::new, |rate| {
+        vec![
+            ("records/s sustained", thousands(rate)),
+            ("80 % of it, to run at", thousands(rate * 0.8)),
+            ("half of it", thousands(rate * 0.5)),
+        ]
+    });
+    let load = searching.last.as_ref().map(crate::report::text::load_line).unwrap_or_default();
+    let body = format!(
+        "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; nothing lost</p><p class=\"lead\">load: {}</p>{}{}{}{}<p>Each trial has a directory of its own with everything that was measured. Rates between the confirmed and the failed one are not known.</p>",
+        crate::report::charts::escape(&objectives.join(", ")),
+        crate::report::charts::escape(&load),
+        html::verdict(confirmed.is_some(), &format!("{headline}.{note}")),
+        html::cards(&shares),
+        lines(&chart, &drawn),
+        html::table(&head, &rows)
+    );
+    let json = serde_json::json!({
+        "format": "weir-loadgen-search", "format_version": 1,
+        "command": crate::run::environment::command(),
+        "commit": crate::run::environment::commit(),
+        "objectives": objectives,
+        "confirmed_rate": confirmed,
+        "lowest_failed_rate": search.failed.map(|(rate, _)| rate),
+        "bounded_by_generator": search.failed.is_some_and(|(_, said)| said == TrialOutcome::Invalid),
+        "noisy": mixed,
+        "options": redaction::options(&args.run),
+        "trials": trials,
+    });
+    output.write("search.json", &pretty(&json))?;
+    output.write("report.html", &html::page("loadgen search", &body))?;
+    let summary = format!("{headline}.{note}");
+    let (lead, table) = (markdown::escape(&summary), markdown::table(&head, &rows));
+    output.write("report.md", &format!("### loadgen search\n\n{lead}\n\n{table}"))?;
+    crate::report::output::show(&format!("{}\n", printable(&summary)), output.dir());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A cluster whose limit is known.
+    fn find(limit: f64, generator: f64, from: f64) -> (Search, u32) {
+        let mut search = Search::new(from, 1e7, 0.05);
+        let mut trials = 0;
+        while let Some(rate) = search.rate() {
+            let said = match rate {
+                rate if rate > generator => TrialOutcome::Invalid,
+                rate if rate > limit => TrialOutcome::Fail,
+                _ => TrialOutcome::Pass,
+            };
+            search.learn(rate, said);
+            trials += 1;
+            assert!(trials < 60);
+        }
+        (search, trials)
+    }
+
+    #[test]
+    fn the_limit_is_bracketed_from_above_and_below() {
+        for (limit, from) in [(73_000.0, 10_000.0), (900.0, 10_000.0), (2_500_000.0, 1_000.0)] {
+            let (search, trials) = find(limit, f64::INFINITY, from);
+            let (passed, (failed, said)) = (search.passed().unwrap(), search.failed.unwrap());
+            assert!(passed <= limit && limit < failed && failed / passed <= 1.05, "{search:?}");
+            assert_eq!(said, TrialOutcome::Fail);
+            assert!(trials <= 20, "{trials}");
+        }
+    }
+
+    #[test]
+    fn a_rate_that_is_not_confirmed_is_left_for_the_next_lower_one() {
+        let (mut search, _) = find(73_000.0, f64::INFINITY, 10_000.0);
+        let passed = search.passed().unwrap();
+        search.learn(passed, TrialOutcome::Fail);
+        let lower = search.passed().unwrap();
+        assert!(lower < passed && search.failed.unwrap().0 == passed);
+        assert!(search.rate().is_none_or(|rate| lower < rate && rate < passed));
+    }
+
+    #[test]
+    fn a_limit_of_the_generator_is_told_as_that() {
+        let (search, _) = find(1e9, 50_000.0, 10_000.0);
+        assert_eq!(search.failed.unwrap().1, TrialOutcome::Invalid);
+        let (search, _) = find(5.0, f64::INFINITY, 10_000.0);
+        assert_eq!(search.passed(), None);
+        let (search, _) = find(1e9, f64::INFINITY, 10_000.0);
+        assert_eq!((search.passed(), search.failed), (Some(1e7), None));
+    }
+}

@@ -1,0 +1,151 @@
+//! The envelope of a generated record: its origin, sequence number and scheduled send time. It is
+//! stored at the start of the value, or in a record header.
+
+use model::crc32c;
+use model::record::Record;
+use runtime::clock::Nanos;
+
+/// Bytes of the envelope.
+pub(crate) const ENVELOPE_BYTES: usize = 40;
+/// The header that holds it where the value has a form of its own, or is null.
+pub(crate) const HEADER: &str = "loadgen";
+const MAGIC: &[u8; 4] = b"WLG1";
+/// Stands for the length of a value that is null.
+const NO_VALUE: u32 = u32::MAX;
+
+/// One record's identity. Sequence numbers count the records of a producer in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Envelope {
+    pub(crate) run: u64,
+    pub(crate) producer: u32,
+    pub(crate) sequence: u64,
+    /// Planned send time on the machine's monotonic clock.
+    pub(crate) planned: Nanos,
+}
+
+impl Envelope {
+    /// Writes it to the front of a value.
+    pub(crate) fn write(&self, value: &mut [u8]) {
+        let length = value.len() as u32;
+        let (head, rest) = value.split_at_mut(ENVELOPE_BYTES);
+        self.put(head, length, rest);
+    }
+
+    /// What the header beside this value holds.
+    pub(crate) fn beside(&self, value: Option<&[u8]>) -> [u8; ENVELOPE_BYTES] {
+        let mut head = [0; ENVELOPE_BYTES];
+        self.put(&mut head, length_of(value), value.unwrap_or_default());
+        head
+    }
+
+    fn put(&self, head: &mut [u8], length: u32, covered: &[u8]) {
+        head[..4].copy_from_slice(MAGIC);
+        head[4..12].copy_from_slice(&self.run.to_be_bytes());
+        head[12..16].copy_from_slice(&self.producer.to_be_bytes());
+        head[16..24].copy_from_slice(&self.sequence.to_be_bytes());
+        head[24..32].copy_from_slice(&self.planned.0.to_be_bytes());
+        head[32..36].copy_from_slice(&length.to_be_bytes());
+        let crc = checksum(head, covered);
+        head[36..40].copy_from_slice(&crc.to_be_bytes());
+    }
+
+    /// The envelope at the front of these bytes; `None` if it is not one, or of a value of another length.
+    fn read(bytes: &[u8], length: u32) -> Option<Self> {
+        let u64_at = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
+        let u32_at = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
+        if bytes.len() < ENVELOPE_BYTES || bytes[..4] != *MAGIC || u32_at(32) != length {
+            return None;
+        }
+        Some(Self {
+            run: u64_at(4),
+            producer: u32_at(12),
+            sequence: u64_at(16),
+            planned: Nanos(u64_at(24)),
+        })
+    }
+}
+
+fn length_of(value: Option<&[u8]>) -> u32 {
+    value.map_or(NO_VALUE, |value| value.len() as u32)
+}
+
+/// Over everything but the checksum itself: who, which and when, and the payload.
+fn checksum(head: &[u8], covered: &[u8]) -> u32 {
+    crc32c::checksum(&head[..36]) ^ crc32c::checksum(covered).rotate_left(1)
+}
+
+/// An envelope as it came, with what it vouches for.
+pub(crate) struct Enveloped<'r> {
+    pub(crate) envelope: Envelope,
+    head: &'r [u8],
+    covered: &'r [u8],
+}
+
+impl<'r> Enveloped<'r> {
+    /// A record's envelope; `None` if it has none, or its value was cut.
+    pub(crate) fn of(record: Record<'r>) -> Option<Self> {
+        let length = length_of(record.value);
+        if let Some(value) = record.value
+            && let Some(envelope) = Envelope::read(value, length)
+        {
+            let (head, covered) = value.split_at(ENVELOPE_BYTES);
+            return Some(Self { envelope, head, covered });
+        }
+        let named = |header: &(&[u8], Option<&'r [u8]>)| header.0 == HEADER.as_bytes();
+        let head = record.headers().map_while(Result::ok).find(named)?.1?;
+        let envelope = Envelope::read(head, length)?;
+        Some(Self { envelope, head, covered: record.value.unwrap_or_default() })
+    }
+
+    /// Whether the record is what was written.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.head[36..ENVELOPE_BYTES] == checksum(self.head, self.covered).to_be_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::record_batch::BatchBuilder;
+    use model::{Compression, RecordBatch};
+
+    /// What a reader makes of a record with this value and header.
+    fn read(value: Option<&[u8]>, header: Option<&[u8]>) -> Option<(Envelope, bool)> {
+        let mut batch = BatchBuilder::default();
+        batch.begin(0);
+        let headers = [("other", Some(&b"x"[..])), (HEADER, header)];
+        batch.push(0, None, value, if header.is_some() { &headers } else { &[] });
+        let bytes = batch.finish(Compression::None).to_vec();
+        let (batch, _) = RecordBatch::split_first(&bytes).unwrap();
+        let mut scratch = Vec::new();
+        let record = batch.records(&mut scratch).unwrap().next().unwrap().unwrap();
+        Enveloped::of(record).map(|found| (found.envelope, found.is_intact()))
+    }
+
+    #[test]
+    fn an_envelope_round_trips_and_what_was_bent_is_noticed() {
+        let envelope = Envelope { run: 7, producer: 3, sequence: 1 << 40, planned: Nanos(99) };
+        let mut value = vec![0xee; 100];
+        envelope.write(&mut value);
+        assert_eq!(read(Some(&value), None), Some((envelope, true)));
+        assert_eq!(read(Some(&value[..99]), None), None);
+        assert_eq!(read(Some(b"short"), None), None);
+        for at in [4, 20, 30, 37, 99] {
+            let mut bent = value.clone();
+            bent[at] ^= 1;
+            assert!(read(Some(&bent), None).is_some_and(|(_, intact)| !intact), "byte {at}");
+        }
+    }
+
+    #[test]
+    fn beside_a_value_it_vouches_for_it_as_well() {
+        let envelope = Envelope { run: 7, producer: 3, sequence: 5, planned: Nanos(99) };
+        for value in [None, Some(&b""[..]), Some(b"{\"a\":1}")] {
+            let header = envelope.beside(value);
+            assert_eq!(read(value, Some(&header)), Some((envelope, true)), "{value:?}");
+            assert_eq!(read(Some(b"another one"), Some(&header)), None, "{value:?}");
+        }
+        let header = envelope.beside(Some(b"{\"a\":1}"));
+        assert_eq!(read(Some(b"{\"a\":2}"), Some(&header)), Some((envelope, false)));
+    }
+}

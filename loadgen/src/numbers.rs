@@ -1,0 +1,24 @@
+//! Number formatting for reports and messages.
+
+/// A number with thousands told apart.
+pub(crate) fn thousands(value: f64) -> String {
+    let whole = format!("{:.0}", value.abs());
+    let mut out = String::new();
+    for (at, digit) in whole.chars().enumerate() {
+        if at > 0 && (whole.len() - at) % 3 == 0 {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    if value < 0.0 { format!("-{out}") } else { out }
+}
+
+/// A figure with three decimals, or "-" where there is none.
+pub(crate) fn figure(value: Option<f64>) -> String {
+    value.map_or("-".to_owned(), |value| format!("{value:.3}"))
+}
+
+/// So many of something, in the right number.
+pub(crate) fn counted(count: f64, what: &str) -> String {
+    format!("{} {what}{}", thousands(count), if count == 1.0 { "" } else { "s" })
+}

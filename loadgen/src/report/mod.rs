@@ -1,0 +1,63 @@
+//! Reports: text, Markdown, HTML, JSON, all written from one result.
+
+pub(crate) mod charts;
+pub(crate) mod csv;
+pub(crate) mod html;
+pub(crate) mod markdown;
+pub(crate) mod multi_run;
+pub(crate) mod omb;
+pub(crate) mod output;
+pub(crate) mod text;
+
+use crate::exit::{ExitStatus, Failure};
+use crate::options::args::Args;
+use crate::options::scenario;
+use crate::report::output::{pretty, show, write};
+use crate::verdict::result::RunResult;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+/// `loadgen report`: the files of a run once more, or several runs on one page.
+#[derive(clap::Args, Debug)]
+pub(crate) struct ReportArgs {
+    /// Directory with a result.json; with several their curves are laid over each other
+    #[arg(required = true, value_name = "DIR")]
+    dirs: Vec<PathBuf>,
+    /// Directory for the page of several runs [default: loadgen-results/TIME-report]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+/// Everything that is told of one run.
+pub(crate) fn write_all(result: &RunResult, args: &Args, dir: &Path) -> Result<(), Failure> {
+    write(dir, "result.json", &pretty(result))?;
+    write(dir, "scenario.toml", &scenario::text_of(args, result.seed))?;
+    if args.omb_json {
+        write(dir, "omb.json", &pretty(&omb::of(result)))?;
+    }
+    write_readable(result, dir)
+}
+
+fn write_readable(result: &RunResult, dir: &Path) -> Result<(), Failure> {
+    write(dir, "report.txt", &text::text(result))?;
+    write(dir, "report.md", &markdown::of_run(result))?;
+    write(dir, "report.html", &html::of_run(result))
+}
+
+/// `loadgen report DIR`.
+pub(crate) fn again(args: &ReportArgs) -> Result<ExitStatus, Failure> {
+    let [dir] = &args.dirs[..] else {
+        return multi_run::overlay(&args.dirs, args.output.as_deref());
+    };
+    let result = RunResult::read(&dir.join("result.json")).map_err(Failure::usage)?;
+    write_readable(&result, dir)?;
+    show(&text::text(&result), dir);
+    Ok(ExitStatus::Fine)
+}
+
+/// `loadgen schema`.
+pub(crate) fn schema() -> Result<ExitStatus, Failure> {
+    let schema = schemars::schema_for!(RunResult);
+    let _ = std::io::stdout().write_all(pretty(&schema).as_bytes());
+    Ok(ExitStatus::Fine)
+}

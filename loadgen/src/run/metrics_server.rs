@@ -1,0 +1,139 @@
+//! Serves the Prometheus metrics of a run in progress (`--metrics-listen`).
+
+use crate::histogram::{Latency, PERCENTILES};
+use crate::verdict::result::Sample;
+use client::within;
+use runtime::buffer::SharedBytes;
+use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use runtime::socket::{Listener, Socket};
+use runtime::spawn;
+use std::cell::RefCell;
+use std::fmt::Write as _;
+use std::net::ToSocketAddrs;
+use std::rc::Rc;
+use std::time::Duration;
+
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
+const ASKED_WITHIN: Duration = Duration::from_secs(5);
+
+/// Serves the metrics as of the last complete second.
+#[derive(Clone, Default)]
+pub(crate) struct MetricsServer {
+    text: Rc<RefCell<String>>,
+}
+
+impl MetricsServer {
+    /// Tells it on this address from now on.
+    pub(crate) fn listen(&self, address: &str) -> Result<(), String> {
+        let named = |why: String| format!("--metrics-listen {address}: {why}");
+        let resolved = address.to_socket_addrs().map_err(|error| named(error.to_string()))?.next();
+        let resolved = resolved.ok_or_else(|| named("no address".to_owned()))?;
+        let listener = Listener::bind(resolved, false).map_err(|error| named(error.to_string()))?;
+        let text = Rc::clone(&self.text);
+        spawn(async move {
+            while let Ok(socket) = listener.accept().await {
+                let text = Rc::clone(&text);
+                spawn(async move {
+                    let _ = within(ASKED_WITHIN, answer(&socket, &text)).await;
+                    socket.shutdown();
+                });
+            }
+        });
+        Ok(())
+    }
+
+    /// Takes in a second: its sample, what was sent, acknowledged, read and failed so far, and all latencies.
+    pub(crate) fn update(
+        &self,
+        sample: &Sample,
+        counts: [u64; 4],
+        produce: &Latency,
+        e2e: &Latency,
+    ) {
+        let mut out = String::new();
+        let head = |out: &mut String, name: &str, kind: &str, help: &str| {
+            let _ = writeln!(out, "# HELP loadgen_{name} {help}\n# TYPE loadgen_{name} {kind}");
+        };
+        head(
+            &mut out,
+            "records_total",
+            "counter",
+            "Records by how far they got, warm-up included.",
+        );
+        for (state, count) in ["sent", "acknowledged", "consumed", "failed"].iter().zip(counts) {
+            let _ = writeln!(out, "loadgen_records_total{{state=\"{state}\"}} {count}");
+        }
+        head(
+            &mut out,
+            "planned_records_per_second",
+            "gauge",
+            "What the schedule wants now; absent as fast as it goes.",
+        );
+        if let Some(planned) = sample.planned_per_s {
+            let _ = writeln!(out, "loadgen_planned_records_per_second {planned}");
+        }
+        head(
+            &mut out,
+            "measured_seconds",
+            "gauge",
+            "Seconds of the measured time; below 0 in the warm-up.",
+        );
+        let _ = writeln!(out, "loadgen_measured_seconds {}", sample.at_s);
+        head(
+            &mut out,
+            "latency_seconds",
+            "summary",
+            "From the planned send time, of the measured time so far.",
+        );
+        for (kind, latency) in [("produce", produce), ("end_to_end", e2e)] {
+            for (_, percentile) in PERCENTILES {
+                if let Some(ms) = latency.percentile_ms(percentile) {
+                    let (quantile, seconds) = (percentile / 100.0, ms / 1000.0);
+                    let _ = writeln!(
+                        out,
+                        "loadgen_latency_seconds{{kind=\"{kind}\",quantile=\"{quantile:.4}\"}} {seconds}"
+                    );
+                }
+            }
+            let _ = writeln!(
+                out,
+                "loadgen_latency_seconds_count{{kind=\"{kind}\"}} {}",
+                latency.count()
+            );
+        }
+        head(
+            &mut out,
+            "lag_records",
+            "gauge",
+            "Records between the groups' positions and the ends of their partitions.",
+        );
+        for (group, lag) in sample.lag_records.iter().enumerate() {
+            let _ = writeln!(out, "loadgen_lag_records{{group=\"{group}\"}} {lag}");
+        }
+        *self.text.borrow_mut() = out;
+    }
+}
+
+/// Any GET is answered with all there is.
+async fn answer(socket: &Socket, text: &RefCell<String>) -> Option<()> {
+    let mut pool = ReceivePool::new(64 * 1024, 1);
+    let mut buffer = ReceiveBuffer::new(&mut pool);
+    while !buffer.bytes().windows(4).any(|end| end == b"\r\n\r\n") {
+        if buffer.bytes().len() > REQUEST_BYTES_MAX {
+            return None;
+        }
+        buffer.make_room(0, &mut pool);
+        if socket.receive(&mut buffer, 0).await.ok()? == 0 {
+            return None;
+        }
+    }
+    let (status, body) = match buffer.bytes().starts_with(b"GET ") {
+        true => ("200 OK", text.borrow().clone()),
+        false => ("405 Method Not Allowed", "GET is expected\n".to_owned()),
+    };
+    let answer = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    );
+    socket.send(&mut vec![SharedBytes::copy_of(answer.as_bytes())]).await.ok()
+}

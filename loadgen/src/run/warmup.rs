@@ -1,0 +1,63 @@
+//! Ends `--warmup auto` once the cluster keeps up with the load and latency has stopped falling.
+
+use crate::statistics::median;
+
+/// Seconds that are compared with as many before them.
+const SPAN: usize = 5;
+/// Less than this share of what it was is falling: caches fill, code is compiled, groups come together.
+const FALLING: f64 = 0.8;
+
+/// One second of the warm-up.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Second {
+    /// As much was acknowledged and read as was planned, or nearly so.
+    pub(super) kept_up: bool,
+    pub(super) p50_ms: Option<f64>,
+    pub(super) p99_ms: Option<f64>,
+}
+
+/// Whether what comes next can be measured.
+pub(super) fn has_settled(seconds: &[Second]) -> bool {
+    let Some(at) = seconds.len().checked_sub(2 * SPAN) else { return false };
+    let (before, now) = seconds[at..].split_at(SPAN);
+    let fell = |of: fn(&Second) -> Option<f64>| {
+        let middle = |part: &[Second]| {
+            let values: Vec<f64> = part.iter().filter_map(of).collect();
+            (!values.is_empty()).then(|| median(&values))
+        };
+        matches!((middle(before), middle(now)), (Some(before), Some(now)) if now < before * FALLING)
+    };
+    now.iter().all(|second| second.kept_up) && !fell(|s| s.p50_ms) && !fell(|s| s.p99_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settled_after(second: impl Fn(usize) -> Second) -> Option<usize> {
+        let mut seconds = Vec::new();
+        (1..60).find(|at| {
+            seconds.push(second(*at));
+            has_settled(&seconds)
+        })
+    }
+
+    #[test]
+    fn it_ends_when_the_cluster_keeps_up_and_latencies_fall_no_more() {
+        let second =
+            |kept_up, p50: f64, p99: f64| Second { kept_up, p50_ms: Some(p50), p99_ms: Some(p99) };
+        assert_eq!(settled_after(|_| second(true, 2.0, 9.0)), Some(2 * SPAN));
+        // Noise is no fall.
+        assert_eq!(
+            settled_after(|at| second(true, 2.0 + (at % 3) as f64 * 0.2, 9.0)),
+            Some(2 * SPAN)
+        );
+        // A cluster that catches up for 12 s.
+        assert_eq!(settled_after(|at| second(at > 12, 2.0, 9.0)), Some(12 + SPAN));
+        // Latencies that fall by a tenth a second for 20 s.
+        let falling = |at: usize| 100.0 * 0.9f64.powi(at.min(20) as i32);
+        let found = settled_after(|at| second(true, 2.0, falling(at))).unwrap();
+        assert!((20..=26).contains(&found), "{found}");
+        assert_eq!(settled_after(|_| second(false, 2.0, 9.0)), None);
+    }
+}

@@ -1,0 +1,4 @@
+//! The result of a run, and the objectives that are checked against it.
+
+pub(crate) mod assertions;
+pub(crate) mod result;

@@ -1,0 +1,661 @@
+//! Load from several machines: `loadgen agent` takes a share of a run that another loadgen conducts.
+//! Counts and histograms come back whole and are merged as those of threads are; percentiles never.
+//!
+//! One connection per run, messages of JSON, encrypted. The run's clock is the conductor's;
+//! an agent learns how far its own is from it by the shortest of many round trips, at the start and
+//! again at the end, and the report tells how well that is known.
+
+use crate::exit::{ExitStatus, Failure};
+use crate::load::payload::Payloads;
+use crate::options::args::Args;
+use crate::options::flags::with_flags;
+use crate::options::scenario;
+use crate::redaction;
+use crate::secure_channel::{Channel, Secret};
+use crate::session::Session;
+use crate::terminal::print_line;
+use crate::verdict::result::AgentClock;
+use crate::workers::consumer::ConsumerOutcome;
+use crate::workers::layout::Layout;
+use crate::workers::pool::{Job, WorkerPool};
+use crate::workers::producer::ProducerOutcome;
+use crate::workers::progress::{Interval, Progress, Window};
+use client::within;
+use runtime::clock::{self, Nanos};
+use runtime::notify::Notify;
+use runtime::socket::{Listener, Socket};
+use runtime::{spawn, timer};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::net::ToSocketAddrs;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
+
+/// Round trips by which a clock is learnt.
+const PINGS: u64 = 40;
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// How often an agent tells how far it is.
+const TELL_EVERY: Duration = Duration::from_millis(100);
+/// What its threads may take to end, once they were told to.
+const ENDED_WITHIN: Duration = Duration::from_secs(4);
+/// An agent looks after its threads this often.
+const TURN: Duration = Duration::from_millis(1);
+/// A longer frame is none of ours: whoever reaches an agent's port may send anything.
+const ASK_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// What an agent found in a long run is longer.
+const TELL_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// An agent that is silent for longer is gone.
+const SILENT_MAX: Duration = Duration::from_secs(15);
+
+/// `loadgen agent`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct AgentArgs {
+    /// Address to listen on for conductors
+    #[arg(long, default_value = "127.0.0.1:9400", value_name = "HOST:PORT")]
+    listen: String,
+    /// File with what only your load machines know (openssl rand -hex 32 > FILE): who does not know it is not
+    /// served, and everything is encrypted by it. Needed but on the loopback address
+    #[arg(long, env = "LOADGEN_AGENTS_SECRET", value_name = "FILE")]
+    secret: Option<Secret>,
+}
+
+/// A message from the coordinator to an agent.
+#[derive(serde::Serialize, serde::Deserialize)]
+enum AgentRequest {
+    Ping(u64),
+    Prepare(Box<Share>),
+    Produce {
+        start_ns: u64,
+        window: Window,
+    },
+    /// The warm-up ends: this is what is measured.
+    Settle(Window),
+    /// Consumers wait, or go on.
+    HoldConsumers(bool),
+    Stop,
+    StopConsumers,
+}
+
+/// An agent's part of a run.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Share {
+    version: String,
+    flags: Vec<String>,
+    layout: Layout,
+    run: u64,
+    seed: u64,
+    servers: String,
+    starts: Vec<i64>,
+    schema_id: Option<u32>,
+    number: usize,
+    of: usize,
+    clock_offset: i64,
+}
+
+/// A message from an agent to the coordinator.
+#[derive(serde::Serialize, serde::Deserialize)]
+enum AgentResponse {
+    Pong(u64, u64),
+    Prepared,
+    Progress(Box<AgentProgress>),
+    Produced(Vec<ProducerOutcome>),
+    Consumed(Vec<ConsumerOutcome>),
+    Failed(String),
+}
+
+/// An agent's progress report.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct AgentProgress {
+    sent: u64,
+    acked: u64,
+    failed: u64,
+    consumed: u64,
+    ready: u64,
+    refused: Option<String>,
+    /// What moved: place, position, planned time of the last record on the run's clock.
+    places: Vec<(usize, i64, u64)>,
+    intervals: Vec<Interval>,
+}
+
+/// A connection that carries JSON.
+struct Wire {
+    channel: Rc<Channel>,
+}
+
+impl Wire {
+    async fn send<T: serde::Serialize>(&self, what: &T) -> Result<(), String> {
+        let json = serde_json::to_vec(what).map_err(|error| error.to_string())?;
+        self.channel.send(&json).await
+    }
+}
+
+/// Messages that came, and whether the other side is gone.
+struct Inbox<T> {
+    queue: RefCell<VecDeque<T>>,
+    gone: RefCell<Option<String>>,
+    changed: Notify,
+}
+
+impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
+    /// Takes in what comes over a channel, until it ends.
+    fn of(channel: &Rc<Channel>, message_bytes_max: usize) -> Rc<Self> {
+        let inbox = Rc::new(Self {
+            queue: RefCell::default(),
+            gone: RefCell::default(),
+            changed: Notify::default(),
+        });
+        let (channel, filled) = (Rc::clone(channel), Rc::clone(&inbox));
+        spawn(async move {
+            let why = loop {
+                let received = channel.receive(message_bytes_max).await;
+                let read = received.and_then(|message| {
+                    serde_json::from_slice(&message)
+                        .map_err(|error| format!("not understood: {error}"))
+                });
+                match read {
+                    Ok(message) => filled.queue.borrow_mut().push_back(message),
+                    Err(why) => break why,
+                }
+                filled.changed.notify();
+            };
+            *filled.gone.borrow_mut() = Some(why);
+            filled.changed.notify();
+        });
+        inbox
+    }
+
+    /// The next message; an error if there will be none.
+    async fn next(&self) -> Result<T, String> {
+        let there = || match self.queue.borrow_mut().pop_front() {
+            Some(message) => Some(Ok(message)),
+            None => self.gone.borrow().clone().map(Err),
+        };
+        self.changed.until(there).await
+    }
+
+    /// The next message, if one comes by then.
+    async fn next_by(&self, at: Nanos) -> Result<Option<T>, String> {
+        timer::before(Some(at), self.next()).await.transpose()
+    }
+}
+
+/// Serves conductors, one after the other, until interrupted.
+pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatus, Failure> {
+    let usage = |why: String| Failure::usage(format!("--listen {}: {why}", args.listen));
+    let resolved = args.listen.to_socket_addrs().map_err(|error| usage(error.to_string()))?;
+    let address = resolved.into_iter().next().ok_or_else(|| usage("no address".to_owned()))?;
+    if args.secret.is_none() && !address.ip().is_loopback() {
+        return Err(usage(
+            "whoever reaches it could make this machine send load: give --secret FILE".to_owned(),
+        ));
+    }
+    let secret = args.secret.clone().unwrap_or_default();
+    let listener = Listener::bind(address, false).map_err(|error| usage(error.to_string()))?;
+    let local = listener.local_address().map_err(|error| usage(error.to_string()))?;
+    let say = |text: String| print_line(&text);
+    say(format!("listening on {local}"));
+    let waiting: Rc<RefCell<VecDeque<Socket>>> = Rc::default();
+    spawn({
+        let waiting = Rc::clone(&waiting);
+        async move {
+            while let Ok(socket) = listener.accept().await {
+                waiting.borrow_mut().push_back(socket);
+            }
+        }
+    });
+    loop {
+        if session.is_interrupted() {
+            return Ok(ExitStatus::Fine);
+        }
+        let next = waiting.borrow_mut().pop_front();
+        let Some(socket) = next else {
+            timer::sleep(Duration::from_millis(10)).await;
+            continue;
+        };
+        let peer = socket.peer_address().map_or_else(|| "?".to_owned(), |peer| peer.to_string());
+        say(format!("{peer} conducts"));
+        let opened = within(ANSWER_WITHIN, Channel::accept(socket, &secret)).await;
+        let opened = opened.unwrap_or_else(|| Err("said nothing".to_owned()));
+        let done = match opened {
+            Ok(channel) => take_share(Rc::new(channel), &session).await,
+            Err(why) => Err(why),
+        };
+        match done {
+            Ok(()) => say(format!("{peer} is done")),
+            Err(why) => say(format!("{peer}: {}", redaction::message(&why))),
+        }
+    }
+}
+
+async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), String> {
+    let inbox = Inbox::<AgentRequest>::of(&channel, ASK_BYTES_MAX);
+    let wire = Wire { channel };
+    let share = loop {
+        // Others wait for their turn: who says nothing has none.
+        let ask = inbox.next_by(clock::now() + ANSWER_WITHIN).await?;
+        match ask.ok_or("said nothing")? {
+            AgentRequest::Ping(number) => {
+                wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
+            }
+            AgentRequest::Prepare(share) => break *share,
+            _ => return Err("expected to be prepared first".to_owned()),
+        }
+    };
+    let prepared = prepare(share);
+    let (job, payloads, received) = match prepared {
+        Ok(prepared) => prepared,
+        Err(why) => {
+            wire.send(&AgentResponse::Failed(why.clone())).await?;
+            return Err(why);
+        }
+    };
+    let progress = Arc::clone(&job.progress);
+    let offset = job.clock_offset;
+    let mut crew = WorkerPool::start(job).map_err(|failure| failure.why)?;
+    wire.send(&AgentResponse::Prepared).await?;
+    let mut told: Vec<(i64, u64)> = vec![(-1, 0); progress.places.len()];
+    let (mut producing, mut consuming) = (false, true);
+    let here = |run_ns: u64| Nanos(run_ns.wrapping_add_signed(-offset));
+    let window_here = |window: Window| Window::new(here(window.start().0), here(window.end().0));
+    let mut tell_at = clock::now();
+    loop {
+        let gone = match inbox.next_by(clock::now() + TURN).await {
+            Err(why) => Some(why),
+            Ok(message) => {
+                match message {
+                    Some(AgentRequest::Ping(number)) => {
+                        wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
+                    }
+                    Some(AgentRequest::Produce { start_ns, window }) => {
+                        progress.begin(here(start_ns), window_here(window));
+                        crew.produce(&payloads, here(start_ns)).map_err(|failure| failure.why)?;
+                        producing = true;
+                    }
+                    Some(AgentRequest::Settle(window)) => progress.settle(window_here(window)),
+                    Some(AgentRequest::HoldConsumers(held)) => progress.hold_consumers(held),
+                    Some(AgentRequest::Stop) => progress.stop(),
+                    Some(AgentRequest::StopConsumers) => progress.stop_consumers(),
+                    Some(AgentRequest::Prepare(_)) => return Err("prepared twice".to_owned()),
+                    None => {}
+                }
+                None
+            }
+        };
+        if gone.is_some() || session.is_interrupted() {
+            // Nobody asks any more: let the threads end.
+            progress.stop();
+            progress.stop_consumers();
+            let _ = crew.produced(clock::now() + ENDED_WITHIN).await;
+            let _ = crew.consumed(clock::now() + ENDED_WITHIN).await;
+            return match gone {
+                Some(why) if consuming => Err(why),
+                _ => Ok(()),
+            };
+        }
+        if clock::now() >= tell_at && consuming {
+            tell_at = clock::now() + TELL_EVERY;
+            let mut places = Vec::new();
+            for (at, place) in progress.places.iter().enumerate() {
+                let planned = place.last_planned.load(Relaxed);
+                let now = (place.position.load(Relaxed), planned);
+                if std::mem::replace(&mut told[at], now) != now {
+                    places.push((at, now.0, planned.wrapping_add_signed(offset)));
+                }
+            }
+            wire.send(&AgentResponse::Progress(Box::new(AgentProgress {
+                sent: progress.sent.load(Relaxed),
+                acked: progress.acked.load(Relaxed),
+                failed: progress.failed.load(Relaxed),
+                consumed: progress.consumed.load(Relaxed),
+                ready: progress.members_ready.load(Relaxed),
+                refused: progress.refused().cloned(),
+                places,
+                intervals: received.try_iter().collect(),
+            })))
+            .await?;
+        }
+        if producing && !crew.is_producing() {
+            producing = false;
+            let outcomes = crew.produced(clock::now() + ENDED_WITHIN).await;
+            match crew.lost().pop() {
+                None => wire.send(&AgentResponse::Produced(outcomes)).await?,
+                Some(why) => wire.send(&AgentResponse::Failed(why)).await?,
+            }
+        }
+        if consuming && progress.consumers_stopping() {
+            consuming = false;
+            let outcomes = crew.consumed(clock::now() + ENDED_WITHIN).await;
+            match crew.lost().pop() {
+                None => wire.send(&AgentResponse::Consumed(outcomes)).await?,
+                Some(why) => wire.send(&AgentResponse::Failed(why)).await?,
+            }
+        }
+    }
+}
+
+type Prepared = (Job, Arc<Payloads>, std::sync::mpsc::Receiver<Interval>);
+
+fn prepare(share: Share) -> Result<Prepared, String> {
+    if share.version != env!("CARGO_PKG_VERSION") {
+        return Err(format!(
+            "the conductor is loadgen {}, this agent {}: use the same",
+            share.version,
+            env!("CARGO_PKG_VERSION")
+        ));
+    }
+    let line = share.flags.into_iter().map(Into::into);
+    let mut args = crate::options::flags::parse_run(line).map_err(|failure| failure.why)?;
+    args.quiet = true;
+    let payloads =
+        Payloads::new(&args.payload, args.compressibility, share.seed, args.value_bytes_max())?;
+    let progress = Arc::new(Progress::new(&args, share.starts.clone()));
+    let (intervals, received) = channel();
+    let job = Job {
+        args: Arc::new(args),
+        layout: Arc::new(share.layout),
+        run: share.run,
+        seed: share.seed,
+        servers: share.servers,
+        starts: Arc::new(share.starts),
+        schema_id: share.schema_id,
+        progress,
+        intervals,
+        share: (share.number, share.of),
+        clock_offset: share.clock_offset,
+    };
+    Ok((job, payloads, received))
+}
+
+/// What is known of an agent.
+#[derive(Default)]
+struct Known {
+    counts: [u64; 5],
+    producing: bool,
+    produced: Option<Vec<ProducerOutcome>>,
+    consumed: Option<Vec<ConsumerOutcome>>,
+    pong: Option<(u64, u64)>,
+    /// When the answer to the last ping was read.
+    pong_at: Nanos,
+    /// When it was last heard of; it tells how far it is ten times a second.
+    heard_at: Nanos,
+    /// Everything was told: that the connection ends is no loss.
+    done: bool,
+    /// Why it is gone, if it is.
+    lost: Option<String>,
+}
+
+impl Known {
+    fn lose(&mut self, why: String) {
+        self.producing = false;
+        self.lost.get_or_insert(why);
+    }
+}
+
+struct Link {
+    address: String,
+    wire: Wire,
+    known: Rc<RefCell<Known>>,
+    offset: i64,
+    error_ns: u64,
+}
+
+/// Distributes a run over agents and collects their measurements.
+pub(crate) struct Coordinator {
+    links: Vec<Link>,
+}
+
+/// How far a clock is from this one, by the shortest round trip, and half of that.
+async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), String> {
+    let mut best: Option<(u64, i64)> = None;
+    for number in 0..PINGS {
+        known.borrow_mut().pong = None;
+        let sent = clock::now();
+        wire.send(&AgentRequest::Ping(number)).await?;
+        let (theirs, read_at) = loop {
+            if let Some((_, theirs)) = known.borrow().pong.filter(|pong| pong.0 == number) {
+                break (theirs, known.borrow().pong_at);
+            }
+            if let Some(why) = &known.borrow().lost {
+                return Err(why.clone());
+            }
+            if clock::now() > sent + ANSWER_WITHIN {
+                return Err("no answer in time".to_owned());
+            }
+            timer::sleep(Duration::from_micros(50)).await;
+        };
+        let took = read_at.since(sent);
+        let middle = sent.0 + took / 2;
+        let offset = middle.wrapping_sub(theirs) as i64;
+        if best.is_none_or(|(shortest, _)| took < shortest) {
+            best = Some((took, offset));
+        }
+    }
+    let (took, offset) = best.expect("there was a ping");
+    Ok((offset, took / 2))
+}
+
+impl Coordinator {
+    /// Connects to all agents, learns their clocks, and has their consumers start.
+    pub(crate) async fn start(job: Job, agents: &str) -> Result<Self, Failure> {
+        let addresses: Vec<String> =
+            agents.split(',').map(|a| a.trim().to_owned()).filter(|a| !a.is_empty()).collect();
+        let mut links = Vec::new();
+        let of = addresses.len();
+        for (number, address) in addresses.into_iter().enumerate() {
+            let cannot = |why: String| Failure::own(format!("agent {address}: {why}"));
+            let resolved =
+                address.to_socket_addrs().map_err(|error| cannot(error.to_string()))?.next();
+            let resolved = resolved.ok_or_else(|| cannot("no address".to_owned()))?;
+            let connected = within(ANSWER_WITHIN, Socket::connect(resolved)).await;
+            let socket = connected
+                .ok_or_else(|| cannot("no answer in time".to_owned()))?
+                .map_err(|error| cannot(error.to_string()))?;
+            let secret = job.args.agents_secret.clone().unwrap_or_default();
+            let opened = within(ANSWER_WITHIN, Channel::open(socket, &secret)).await;
+            let opened = opened.unwrap_or_else(|| Err("no answer in time".to_owned()));
+            let channel = Rc::new(opened.map_err(cannot)?);
+            let known: Rc<RefCell<Known>> = Rc::default();
+            let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
+            spawn(hear(inbox, Rc::clone(&known), Arc::clone(&job.progress), job.intervals.clone()));
+            let wire = Wire { channel };
+            let (offset, error_ns) = learn_clock(&wire, &known).await.map_err(cannot)?;
+            let mut args = Args::clone(&job.args);
+            (args.agents, args.seed) = (None, Some(job.seed));
+            // What an agent's share is follows from the whole.
+            args.producers = Some(job.args.producer_count() as u32);
+            args.consumers = Some(job.args.consumer_count() as u32);
+            let share = Share {
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                flags: scenario::flags_of(&with_flags(&args, &[])?),
+                layout: Layout::clone(&job.layout),
+                run: job.run,
+                seed: job.seed,
+                servers: job.servers.clone(),
+                starts: job.starts.to_vec(),
+                schema_id: job.schema_id,
+                number,
+                of,
+                clock_offset: offset,
+            };
+            wire.send(&AgentRequest::Prepare(Box::new(share))).await.map_err(cannot)?;
+            known.borrow_mut().heard_at = clock::now();
+            links.push(Link { address, wire, known, offset, error_ns });
+        }
+        if links.is_empty() {
+            return Err(Failure::usage("--agents names no agent, as HOST:PORT does"));
+        }
+        Ok(Self { links })
+    }
+
+    /// The agents that are gone, and why.
+    pub(crate) fn lost(&self) -> Vec<String> {
+        let why = |link: &Link| Some(format!("agent {}: {}", link.address, link.is_lost()?));
+        self.links.iter().filter_map(why).collect()
+    }
+
+    pub(crate) async fn produce(&mut self, start: Nanos, window: Window) -> Result<(), Failure> {
+        if let Some(why) = self.lost().into_iter().next() {
+            return Err(Failure::own(why));
+        }
+        for link in &self.links {
+            link.known.borrow_mut().producing = true;
+            let ask = AgentRequest::Produce { start_ns: start.0, window };
+            let sent = link.wire.send(&ask).await;
+            sent.map_err(|why| Failure::own(format!("agent {}: {why}", link.address)))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_producing(&self) -> bool {
+        self.links.iter().any(|link| link.is_lost().is_none() && link.known.borrow().producing)
+    }
+
+    fn tell_all(&self, ask: impl Fn() -> AgentRequest) {
+        for link in &self.links {
+            let (wire, ask) = (Wire { channel: Rc::clone(&link.wire.channel) }, ask());
+            spawn(async move {
+                let _ = wire.send(&ask).await;
+            });
+        }
+    }
+
+    pub(crate) fn settle(&self, window: Window) {
+        self.tell_all(|| AgentRequest::Settle(window));
+    }
+
+    pub(crate) fn hold_consumers(&self, held: bool) {
+        self.tell_all(|| AgentRequest::HoldConsumers(held));
+    }
+
+    pub(crate) fn stop(&self) {
+        self.tell_all(|| AgentRequest::Stop);
+    }
+
+    pub(crate) fn stop_consumers(&self) {
+        self.tell_all(|| AgentRequest::StopConsumers);
+    }
+
+    /// What the producers of all agents found that are not gone.
+    pub(crate) async fn produced(&mut self, by: Nanos) -> Vec<ProducerOutcome> {
+        let mut all = Vec::new();
+        for link in &self.links {
+            all.extend(link.outcomes(by, |known| known.produced.take()).await);
+        }
+        all
+    }
+
+    /// What the consumers of all agents found that are not gone. The clocks are looked at once more.
+    pub(crate) async fn consumed(&mut self, by: Nanos) -> Vec<ConsumerOutcome> {
+        let mut all = Vec::new();
+        for link in &mut self.links {
+            all.extend(link.outcomes(by, |known| known.consumed.take()).await);
+            if link.is_lost().is_some() {
+                continue;
+            }
+            if let Ok((offset, error_ns)) = learn_clock(&link.wire, &link.known).await {
+                // Clocks that ran apart meanwhile were off by that as well.
+                let apart = offset.abs_diff(link.offset);
+                link.error_ns = link.error_ns.max(error_ns) + apart;
+            }
+            link.known.borrow_mut().done = true;
+            link.wire.channel.shutdown();
+        }
+        all
+    }
+
+    pub(crate) fn clocks(&self) -> Vec<AgentClock> {
+        let clock = |link: &Link| AgentClock {
+            address: link.address.clone(),
+            clock_error_ms: link.error_ns as f64 / 1e6,
+        };
+        self.links.iter().map(clock).collect()
+    }
+}
+
+impl Link {
+    /// Why the agent is gone, if it is.
+    fn is_lost(&self) -> Option<String> {
+        let known = self.known.borrow();
+        let silent = clock::now() > known.heard_at + SILENT_MAX && !known.done;
+        known.lost.clone().or_else(|| silent.then(|| "it says nothing any more".to_owned()))
+    }
+
+    /// Waits for what it found; nothing if it is gone.
+    async fn outcomes<T>(&self, by: Nanos, take: impl Fn(&mut Known) -> Option<Vec<T>>) -> Vec<T> {
+        loop {
+            if let Some(outcomes) = take(&mut self.known.borrow_mut()) {
+                return outcomes;
+            }
+            if clock::now() >= by {
+                self.known.borrow_mut().lose("it does not tell what it found".to_owned());
+            }
+            if self.is_lost().is_some() {
+                return Vec::new();
+            }
+            timer::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+/// Takes in what an agent tells: counts are added to the run's own.
+async fn hear(
+    inbox: Rc<Inbox<AgentResponse>>,
+    known: Rc<RefCell<Known>>,
+    progress: Arc<Progress>,
+    intervals: Sender<Interval>,
+) {
+    loop {
+        let told = inbox.next().await;
+        known.borrow_mut().heard_at = clock::now();
+        match told {
+            Err(why) => {
+                let mut known = known.borrow_mut();
+                if !known.done {
+                    known.lose(why);
+                }
+                return;
+            }
+            Ok(AgentResponse::Pong(number, now)) => {
+                let mut known = known.borrow_mut();
+                (known.pong, known.pong_at) = (Some((number, now)), clock::now());
+            }
+            Ok(AgentResponse::Prepared) => {}
+            Ok(AgentResponse::Failed(why)) => known.borrow_mut().lose(why),
+            Ok(AgentResponse::Produced(outcomes)) => {
+                let mut known = known.borrow_mut();
+                known.produced = Some(outcomes);
+                known.producing = false;
+            }
+            Ok(AgentResponse::Consumed(outcomes)) => known.borrow_mut().consumed = Some(outcomes),
+            Ok(AgentResponse::Progress(told)) => {
+                let now = [told.sent, told.acked, told.failed, told.consumed, told.ready];
+                let before = std::mem::replace(&mut known.borrow_mut().counts, now);
+                let counters = [
+                    &progress.sent,
+                    &progress.acked,
+                    &progress.failed,
+                    &progress.consumed,
+                    &progress.members_ready,
+                ];
+                for (at, counter) in counters.into_iter().enumerate() {
+                    counter.fetch_add(now[at].wrapping_sub(before[at]), Relaxed);
+                }
+                if let Some(why) = told.refused {
+                    progress.refuse(|| why);
+                }
+                for (at, position, planned) in told.places {
+                    if let Some(place) = progress.places.get(at) {
+                        place.position.fetch_max(position, Relaxed);
+                        place.last_planned.fetch_max(planned, Relaxed);
+                    }
+                }
+                for interval in told.intervals {
+                    let _ = intervals.send(interval);
+                }
+            }
+        }
+    }
+}

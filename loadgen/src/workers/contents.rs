@@ -1,0 +1,153 @@
+//! Record keys, values and headers, generated from the seed or from a recording.
+
+use crate::load::documents::{Format, Order};
+use crate::load::envelope::{ENVELOPE_BYTES, Envelope, HEADER};
+use crate::load::keys::write_number;
+use crate::load::payload::PayloadKind;
+use crate::load::recording::Recorded;
+use crate::load::unit;
+use crate::workers::producer::Producer;
+use model::BatchBuilder;
+use runtime::random::Random;
+
+/// Headers that a record may have, our own besides.
+const HEADERS_MAX: usize = 32;
+/// What a header takes beyond its value, at most.
+const HEADER_OVERHEAD: usize = 16;
+
+/// Makes one record after the other; what was drawn last is in it.
+pub(super) struct Contents {
+    random: Random,
+    keyed: bool,
+    /// What values are, if they have a form of their own, and what stands in front of each.
+    document: Option<(Format, Vec<u8>)>,
+    header_names: Vec<String>,
+    header_bytes: usize,
+    /// Where payload bytes are taken from next.
+    cursor: usize,
+    has_key: bool,
+    key: Vec<u8>,
+    value: Vec<u8>,
+    /// `None`: a tombstone.
+    value_bytes: Option<usize>,
+    scratch: Vec<u8>,
+}
+
+impl Contents {
+    pub(super) fn new(producer: &Producer) -> Self {
+        let args = &producer.args;
+        let document = match args.payload {
+            PayloadKind::Document(format) => {
+                let prefix = producer.schema_id.map_or(Vec::new(), |id| format.prefix(id));
+                Some((format, prefix))
+            }
+            _ => None,
+        };
+        Self {
+            random: Random::new(producer.seed ^ ((producer.number as u64 + 1) << 32)),
+            keyed: args.has_keys(),
+            document,
+            header_names: (0..args.headers).map(|number| format!("header-{number}")).collect(),
+            header_bytes: args.headers as usize * (args.header_size as usize + HEADER_OVERHEAD),
+            // Producers begin at different places, so that they do not move in step.
+            cursor: producer.payloads.start_of(producer.number, args.producer_count()),
+            has_key: false,
+            key: Vec::new(),
+            value: vec![0; args.value_bytes_max().max(ENVELOPE_BYTES)],
+            value_bytes: None,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// Draws the next record: `made` counts this producer's, `number` those of the whole plan.
+    pub(super) fn draw(&mut self, producer: &Producer, made: u64, number: u64, unix_ms: i64) {
+        let args = &producer.args;
+        let bytes = match &args.replay {
+            Some(recording) => self.as_recorded(recording.record(number)),
+            None => {
+                let (random, key_size) = (&mut self.random, args.key_size as usize);
+                let bytes = args.record_size.next(random);
+                self.has_key = self.keyed
+                    && args.key.next(random, producer.number, made, key_size, &mut self.key);
+                let is_tombstone = args.tombstones > 0.0 && unit(random) <= args.tombstones;
+                (!is_tombstone).then_some(bytes)
+            }
+        };
+        self.value_bytes = match bytes {
+            Some(bytes) if self.document.is_some() => Some(self.write(producer, bytes, unix_ms)),
+            Some(bytes) => Some(bytes.max(ENVELOPE_BYTES)),
+            None => None,
+        };
+    }
+
+    /// Takes on a recorded record's key; the length of its value.
+    fn as_recorded(&mut self, recorded: Recorded) -> Option<usize> {
+        self.has_key = recorded.key.is_some();
+        if let Some((hash, bytes)) = recorded.key {
+            write_number(&mut self.key, hash, bytes as usize);
+        }
+        recorded.value_bytes.map(|bytes| bytes as usize)
+    }
+
+    /// Makes a document of about so many bytes; how many it took.
+    fn write(&mut self, producer: &Producer, bytes: usize, unix_ms: i64) -> usize {
+        let (format, prefix) = self.document.as_ref().expect("asked for");
+        let order = Order::random(&mut self.random, unix_ms);
+        let left = bytes.saturating_sub(prefix.len());
+        let note_bytes = format.note_bytes(&order, left, &mut self.scratch);
+        let note = producer.payloads.take(&mut self.cursor, note_bytes);
+        self.value.clear();
+        self.value.extend_from_slice(prefix);
+        let note = std::str::from_utf8(note).expect("documents are filled with words");
+        format.put(&mut self.value, &order.with_note(note));
+        self.value.len()
+    }
+
+    /// The key, if there is one.
+    pub(super) fn key(&self) -> Option<&[u8]> {
+        self.has_key.then_some(&self.key[..])
+    }
+
+    /// Bytes of key and value.
+    pub(super) fn bytes(&self) -> usize {
+        self.key().map_or(0, <[u8]>::len) + self.value_bytes.unwrap_or(0)
+    }
+
+    /// Bytes of its headers, at most.
+    pub(super) fn header_bytes(&self) -> usize {
+        let has_own = self.document.is_some() || self.value_bytes.is_none();
+        self.header_bytes + if has_own { ENVELOPE_BYTES + HEADER_OVERHEAD } else { 0 }
+    }
+
+    /// Puts the record that was drawn into a batch, under this name.
+    pub(super) fn put(
+        &mut self,
+        producer: &Producer,
+        envelope: &Envelope,
+        batch: &mut BatchBuilder,
+        unix_ms: i64,
+    ) {
+        let key = self.has_key.then_some(&self.key[..]);
+        let plain = self.value_bytes.filter(|_| self.document.is_none());
+        if let Some(bytes) = plain {
+            let payload = producer.payloads.take(&mut self.cursor, bytes - ENVELOPE_BYTES);
+            let value = &mut self.value[..bytes];
+            value[ENVELOPE_BYTES..].copy_from_slice(payload);
+            envelope.write(value);
+            if self.header_names.is_empty() {
+                batch.push(unix_ms, key, Some(value), &[]);
+                return;
+            }
+        }
+        let value = self.value_bytes.map(|bytes| &self.value[..bytes]);
+        let own = envelope.beside(value);
+        let mut headers = [("", None); HEADERS_MAX + 1];
+        headers[0] = (HEADER, Some(&own[..]));
+        for (header, name) in headers[1..].iter_mut().zip(&self.header_names) {
+            let bytes = producer.args.header_size as usize;
+            *header = (name.as_str(), Some(producer.payloads.take(&mut self.cursor, bytes)));
+        }
+        let first = usize::from(plain.is_some());
+        batch.push(unix_ms, key, value, &headers[first..=self.header_names.len()]);
+    }
+}

@@ -1,0 +1,53 @@
+//! Limits how far an idempotent producer may run ahead of its oldest unacknowledged batch.
+
+use std::collections::VecDeque;
+
+/// A broker knows a producer's last five batches of a partition. One that is sent again from before those is refused for good,
+/// though it is there.
+const KNOWN_TO_BROKER: usize = 5;
+
+/// One partition's batches, from the oldest unacknowledged one on: the first sequence number of
+/// each, and whether it has completed.
+#[derive(Clone, Default)]
+pub(super) struct InFlightWindow(VecDeque<(u64, bool)>);
+
+impl InFlightWindow {
+    /// Whether this batch may be sent, for the first time or again; it counts as sent then.
+    pub(super) fn admit(&mut self, first: u64) -> bool {
+        let is_new = self.0.back().is_none_or(|(last, _)| *last < first);
+        if is_new && self.0.len() == KNOWN_TO_BROKER {
+            return false;
+        }
+        self.0.extend(is_new.then_some((first, false)));
+        true
+    }
+
+    /// A batch was acknowledged, or given up.
+    pub(super) fn end(&mut self, first: u64) {
+        self.0.iter_mut().filter(|(one, _)| *one == first).for_each(|(_, is_over)| *is_over = true);
+        while self.0.front().is_some_and(|(_, is_over)| *is_over) {
+            self.0.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn four_batches_at_most_overtake_one_without_an_answer() {
+        let mut sent = InFlightWindow::default();
+        for first in [0, 10, 20, 30, 40] {
+            assert!(sent.admit(first));
+        }
+        for first in [10, 20, 30, 40] {
+            sent.end(first);
+        }
+        assert!(!sent.admit(50), "the broker would forget the first");
+        assert!(sent.admit(0), "which may be sent again");
+        sent.end(0);
+        assert!([50, 60, 70, 80, 90].into_iter().all(|first| sent.admit(first)));
+        assert!(!sent.admit(100));
+    }
+}

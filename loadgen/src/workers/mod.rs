@@ -1,0 +1,21 @@
+//! Producers, consumers and record verification, on local threads and on remote agents.
+
+pub(crate) mod accumulator;
+pub(crate) mod agent;
+pub(crate) mod consumer;
+mod consumer_protocol;
+mod contents;
+pub(crate) mod in_flight;
+pub(crate) mod layout;
+pub(crate) mod member;
+pub(crate) mod pool;
+pub(crate) mod producer;
+pub(crate) mod producer_loop;
+pub(crate) mod progress;
+pub(crate) mod reader;
+pub(crate) mod reread;
+pub(crate) mod sender;
+mod share_consumer;
+pub(crate) mod stalls;
+mod transaction;
+pub(crate) mod verifier;

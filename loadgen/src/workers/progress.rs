@@ -1,0 +1,214 @@
+//! State shared by a run's threads: the measurement window, progress counters and stop signals.
+
+use crate::histogram::Latency;
+use crate::load::Warmup;
+use crate::options::args::Args;
+use runtime::clock::Nanos;
+use runtime::timer;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::time::Duration;
+
+/// How often the series and the histogram logs get a point.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+/// What workers may take to end once they are told to.
+pub(crate) const STOP_WITHIN: Duration = Duration::from_secs(3);
+const LOOK: Duration = Duration::from_millis(20);
+
+/// The measured part of a run. Records count by their planned time, arrivals by their own.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Window {
+    start_ns: u64,
+    end_ns: u64,
+}
+
+impl Window {
+    pub(crate) fn new(start: Nanos, end: Nanos) -> Self {
+        Self { start_ns: start.0, end_ns: end.0 }
+    }
+
+    pub(crate) fn start(self) -> Nanos {
+        Nanos(self.start_ns)
+    }
+
+    pub(crate) fn end(self) -> Nanos {
+        Nanos(self.end_ns)
+    }
+
+    pub(crate) fn contains(self, at: Nanos) -> bool {
+        self.start_ns <= at.0 && at.0 < self.end_ns
+    }
+
+    pub(crate) fn is_before_end(self, at: Nanos) -> bool {
+        at.0 < self.end_ns
+    }
+
+    pub(crate) fn seconds(self) -> f64 {
+        (self.end_ns - self.start_ns) as f64 / 1e9
+    }
+}
+
+/// Which latencies an interval holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) enum Kind {
+    Produce,
+    EndToEnd,
+}
+
+/// What one worker found in a second.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) struct Interval {
+    pub(crate) kind: Kind,
+    /// Latencies of what was planned in the measured time, and of what was planned before it.
+    pub(crate) latency: Latency,
+    pub(crate) warmup: Latency,
+    /// What went wrong, and how often.
+    pub(crate) errors: BTreeMap<String, u64>,
+}
+
+impl Interval {
+    /// Whether there is nothing to tell.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.latency.count() + self.warmup.count() == 0 && self.errors.is_empty()
+    }
+}
+
+/// Where a group is in a partition.
+#[derive(Default)]
+pub(crate) struct PartitionPlace {
+    pub(crate) position: AtomicI64,
+    pub(crate) last_planned: AtomicU64,
+}
+
+/// Counters every thread sees; single numbers only, for show and for stopping.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) sent: AtomicU64,
+    pub(crate) acked: AtomicU64,
+    pub(crate) failed: AtomicU64,
+    pub(crate) consumed: AtomicU64,
+    /// Per group and slot.
+    pub(crate) places: Vec<PartitionPlace>,
+    /// Per slot, where the run begins.
+    pub(crate) starts: Vec<i64>,
+    pub(crate) records_max: Option<u64>,
+    /// Members that have an assignment.
+    pub(crate) members_ready: AtomicU64,
+    /// What is measured: its start and end in ns; moved while a warm-up takes as long as it needs.
+    window_starts_at: AtomicU64,
+    window_ends_at: AtomicU64,
+    /// The warm-up ends once all has settled, and has not yet.
+    is_settling: AtomicBool,
+    /// Consumers wait while a backlog piles up.
+    is_held: AtomicBool,
+    /// Why the cluster takes none of the load, if it refuses all of it.
+    refused: OnceLock<String>,
+    starts_at: AtomicU64,
+    stop: AtomicBool,
+    stop_consumers: AtomicBool,
+}
+
+impl Progress {
+    pub(crate) fn new(args: &Args, starts: Vec<i64>) -> Self {
+        let place = |at: usize| PartitionPlace {
+            position: AtomicI64::new(starts[at % starts.len()]),
+            last_planned: AtomicU64::new(0),
+        };
+        Self {
+            places: (0..starts.len() * args.groups as usize).map(place).collect(),
+            starts,
+            records_max: args.num_records,
+            window_starts_at: AtomicU64::new(u64::MAX),
+            window_ends_at: AtomicU64::new(u64::MAX),
+            is_settling: AtomicBool::new(args.warmup == Warmup::Auto),
+            ..Self::default()
+        }
+    }
+
+    /// Fixes when the first record is planned, and what is measured: the latter may yet move while all settles.
+    pub(crate) fn begin(&self, start: Nanos, window: Window) {
+        self.set_window(window);
+        self.starts_at.store(start.0, Relaxed);
+    }
+
+    /// The warm-up ends: this is what is measured. It must begin later than now, so that nothing of it was counted yet.
+    pub(crate) fn settle(&self, window: Window) {
+        self.set_window(window);
+        self.is_settling.store(false, Relaxed);
+    }
+
+    /// Who reads half of it sees a window that begins too late, never too early.
+    fn set_window(&self, window: Window) {
+        self.window_ends_at.store(window.end_ns, Release);
+        self.window_starts_at.store(window.start_ns, Release);
+    }
+
+    /// Whether the measured time is not fixed yet.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.is_settling.load(Relaxed)
+    }
+
+    /// Has consumers read nothing, or go on.
+    pub(crate) fn hold_consumers(&self, is_held: bool) {
+        self.is_held.store(is_held, Relaxed);
+    }
+
+    pub(crate) fn consumers_are_held(&self) -> bool {
+        self.is_held.load(Relaxed)
+    }
+
+    /// Something was refused for good. It ends the run if nothing else went through either.
+    pub(crate) fn refuse(&self, why: impl FnOnce() -> String) {
+        if self.acked.load(Relaxed) + self.consumed.load(Relaxed) == 0 {
+            self.refused.get_or_init(why);
+        }
+    }
+
+    pub(crate) fn refused(&self) -> Option<&String> {
+        self.refused.get()
+    }
+
+    /// Resolves when consumers were told to stop and had some time for it: who still waits for a broker then waits for
+    /// one that says nothing any more.
+    pub(crate) async fn until_consumers_are_given_up(&self) {
+        while !self.consumers_stopping() {
+            timer::sleep(LOOK).await;
+        }
+        timer::sleep(STOP_WITHIN).await;
+    }
+
+    /// Ends the schedule early, and what waits for answers.
+    pub(crate) fn stop(&self) {
+        self.stop.store(true, Relaxed);
+    }
+
+    pub(crate) fn stop_consumers(&self) {
+        self.stop_consumers.store(true, Relaxed);
+    }
+
+    pub(crate) fn stopping(&self) -> bool {
+        self.stop.load(Relaxed)
+    }
+
+    pub(crate) fn consumers_stopping(&self) -> bool {
+        self.stop_consumers.load(Relaxed)
+    }
+
+    /// What is measured; before it is known, nothing.
+    pub(crate) fn window(&self) -> Window {
+        let start_ns = self.window_starts_at.load(Acquire);
+        Window { start_ns, end_ns: self.window_ends_at.load(Acquire) }
+    }
+
+    /// Whether it is known when the first record is planned.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.starts_at.load(Relaxed) > 0
+    }
+
+    /// When the first record is planned.
+    pub(crate) fn starts_at(&self) -> Nanos {
+        Nanos(self.starts_at.load(Relaxed))
+    }
+}

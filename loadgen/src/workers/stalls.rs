@@ -1,0 +1,65 @@
+//! Tracks periods in which a partition had outstanding batches and acknowledged none.
+
+use serde::{Deserialize, Serialize};
+
+/// A shorter time cannot be told from that between two answers.
+pub(crate) const OUTAGE_MIN_S: f64 = 0.05;
+
+/// In seconds of the measured time.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stall {
+    pub(crate) from_s: f64,
+    pub(crate) to_s: f64,
+    /// No acknowledgement ended it: the producer gave up.
+    pub(crate) is_open: bool,
+}
+
+/// Of one partition.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Owed {
+    acknowledged_s: Option<f64>,
+    /// Batches have failed since the last acknowledgement.
+    failing: Option<Stall>,
+}
+
+impl Owed {
+    /// A batch that was to be sent at `due_s` is given up.
+    pub(super) fn on_failed(&mut self, due_s: f64, now_s: f64) {
+        self.failing = Some(Stall { from_s: self.since(due_s), to_s: now_s, is_open: true });
+    }
+
+    /// It is acknowledged; the stall that this ends.
+    pub(super) fn on_acknowledged(&mut self, due_s: f64, now_s: f64) -> Option<Stall> {
+        let from_s = self.since(due_s);
+        *self = Self { acknowledged_s: Some(now_s), failing: None };
+        (now_s - from_s >= OUTAGE_MIN_S).then_some(Stall { from_s, to_s: now_s, is_open: false })
+    }
+
+    /// What has not ended when the producer does.
+    pub(super) fn left(self) -> Option<Stall> {
+        self.failing
+    }
+
+    fn since(&self, due_s: f64) -> f64 {
+        let own = self.acknowledged_s.map_or(due_s, |at| at.max(due_s));
+        self.failing.map_or(own, |failing| failing.from_s.min(own))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_who_waits_is_stalled_also_if_it_gives_batches_up() {
+        let mut owed = Owed::default();
+        assert_eq!(owed.on_acknowledged(0.0, 0.01), None);
+        assert_eq!(owed.on_acknowledged(5.0, 5.01), None, "nothing was sent meanwhile");
+        assert_eq!(owed.on_acknowledged(4.0, 5.02), None, "it answers, though late");
+        [6.0, 7.0].into_iter().for_each(|at| owed.on_failed(at, at));
+        assert_eq!(owed.left(), Some(Stall { from_s: 6.0, to_s: 7.0, is_open: true }));
+        let ended = owed.on_acknowledged(8.0, 8.0);
+        assert_eq!(ended, Some(Stall { from_s: 6.0, to_s: 8.0, is_open: false }));
+        assert_eq!(owed.left(), None);
+    }
+}

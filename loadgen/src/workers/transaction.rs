@@ -1,0 +1,220 @@
+//! A producer's transactions (KIP-98): partitions join with their first batch, and all is committed or aborted together.
+
+use crate::options::args::Args;
+use crate::workers::layout::Layout;
+use client::{Cluster, Connection, Settings};
+use model::ErrorCode;
+use runtime::clock::{self, Nanos};
+use runtime::random::Random;
+use runtime::timer;
+use runtime::turns::Turns;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+use wire::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic, EndTxnRequest,
+    EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse, Message,
+};
+
+/// Versions of the protocol in which the client says which partitions join, and keeps its epoch (before KIP-890): every
+/// broker with transactions speaks them.
+const INIT_VERSION_MAX: i16 = 4;
+const ADD_VERSION_MAX: i16 = 3;
+const END_VERSION_MAX: i16 = 4;
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// The coordinator completes the last transaction, or is being found.
+const RETRY: Duration = Duration::from_millis(20);
+/// A transaction that its producer forgot is aborted by the coordinator after so long beyond its duration. Kafka allows no
+/// more than 15 minutes in all.
+const TIMEOUT_BEYOND_MS: u64 = 60_000;
+const TIMEOUT_MAX_MS: u64 = 900_000;
+
+/// The transactions of one producer, one after the other.
+pub(super) struct Transactions {
+    id: String,
+    servers: String,
+    settings: Settings,
+    every: Duration,
+    /// How long to go on asking.
+    patience: Duration,
+    timeout_ms: i32,
+    abort_share: f64,
+    random: RefCell<Random>,
+    producer: Cell<model::Producer>,
+    /// Away while it is asked.
+    coordinator: RefCell<Option<Connection>>,
+    /// Requests go one after the other.
+    turns: Rc<Turns<()>>,
+    /// Slots that are in it.
+    joined: RefCell<BTreeSet<usize>>,
+    ends_at: Cell<Nanos>,
+}
+
+impl Transactions {
+    /// Those of producer `number` of a run; it has no id until `begin`.
+    pub(super) fn new(args: &Args, servers: &str, run: u64, seed: u64, number: usize) -> Self {
+        let prefix = args.transactional_id.clone();
+        let prefix = prefix.unwrap_or_else(|| format!("loadgen-{run:012x}"));
+        let timeout_ms = args.transaction_duration_ms.saturating_add(TIMEOUT_BEYOND_MS);
+        Self {
+            id: format!("{prefix}-{number}"),
+            servers: servers.to_owned(),
+            settings: args.client(),
+            every: Duration::from_millis(args.transaction_duration_ms),
+            patience: Duration::from_millis(args.delivery_timeout_ms),
+            timeout_ms: timeout_ms.min(TIMEOUT_MAX_MS) as i32,
+            abort_share: args.abort_share,
+            random: RefCell::new(Random::new(seed ^ (number as u64 + 7).wrapping_mul(0x9e37_79b9))),
+            producer: Cell::new(model::Producer { id: model::ProducerId(-1), epoch: -1 }),
+            coordinator: RefCell::default(),
+            turns: Rc::default(),
+            joined: RefCell::default(),
+            ends_at: Cell::new(clock::now()),
+        }
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub(super) fn ends_at(&self) -> Nanos {
+        self.ends_at.get()
+    }
+
+    /// The next one lasts its time from now on.
+    fn renew(&self) {
+        self.joined.borrow_mut().clear();
+        self.ends_at.set(clock::now() + self.every);
+    }
+
+    /// Whether the one that ends now is to be committed, by chance.
+    pub(super) fn is_to_be_committed(&self) -> bool {
+        crate::load::unit(&mut self.random.borrow_mut()) > self.abort_share
+    }
+
+    /// Asks for an epoch of its own; what was open under this id is aborted.
+    pub(super) async fn begin(&self) -> Result<model::Producer, String> {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.id.clone()),
+            transaction_timeout_ms: self.timeout_ms,
+            ..Default::default()
+        };
+        let error = |answer: &InitProducerIdResponse| answer.error_code;
+        let answer = self.ask(&request, INIT_VERSION_MAX, error).await?;
+        let producer = model::Producer {
+            id: model::ProducerId(answer.producer_id),
+            epoch: answer.producer_epoch,
+        };
+        self.producer.set(producer);
+        self.renew();
+        Ok(producer)
+    }
+
+    /// Has these slots join. False: that took a while, and things may have changed.
+    pub(super) async fn join(&self, layout: &Layout, slots: &[usize]) -> Result<bool, String> {
+        let is_new = |slot: &&usize| !self.joined.borrow().contains(slot);
+        let new: BTreeSet<usize> = slots.iter().filter(is_new).copied().collect();
+        if new.is_empty() {
+            return Ok(true);
+        }
+        let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+        for slot in &new {
+            let (topic, partition) = layout.place(*slot);
+            by_topic.entry(topic).or_default().push(partition);
+        }
+        let topic = |(name, partitions): (&str, Vec<i32>)| AddPartitionsToTxnTopic {
+            name: name.to_owned(),
+            partitions,
+        };
+        let producer = self.producer.get();
+        let request = AddPartitionsToTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch,
+            topics: by_topic.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let error = |answer: &AddPartitionsToTxnResponse| {
+            let mut all = answer.results.iter().flat_map(|topic| &topic.partitions);
+            all.find(|partition| partition.error_code != 0).map_or(0, |found| found.error_code)
+        };
+        self.ask(&request, ADD_VERSION_MAX, error).await?;
+        self.joined.borrow_mut().extend(new);
+        Ok(false)
+    }
+
+    /// Ends it for all partitions that joined; the next one begins.
+    pub(super) async fn end(&self, committed: bool) -> Result<(), String> {
+        let producer = self.producer.get();
+        let request = EndTxnRequest {
+            transactional_id: self.id.clone(),
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch,
+            committed,
+        };
+        if !self.joined.borrow().is_empty() {
+            let error = |answer: &EndTxnResponse| answer.error_code;
+            self.ask(&request, END_VERSION_MAX, error).await?;
+        }
+        self.renew();
+        Ok(())
+    }
+
+    /// Asks the coordinator, wherever it is, until it answers for good.
+    async fn ask<Q: Message, A: Message>(
+        &self,
+        request: &Q,
+        version_max: i16,
+        error: impl Fn(&A) -> i16,
+    ) -> Result<A, String> {
+        let turn = self.turns.take(());
+        turn.come().await;
+        let until = clock::now() + self.patience;
+        loop {
+            let asked = self.ask_once(request, version_max).await;
+            let why = match asked {
+                Ok(answer) => match ErrorCode::from_code(error(&answer)) {
+                    ErrorCode::None => return Ok(answer),
+                    error if error.is_retriable() => {
+                        if error != ErrorCode::ConcurrentTransactions {
+                            *self.coordinator.borrow_mut() = None;
+                        }
+                        error.name()
+                    }
+                    error => {
+                        let id = format!("transactional id {}", self.id);
+                        let coordinator = self.coordinator.borrow();
+                        let refusal = coordinator.as_ref().map(|c| c.refusal("Write", &id, error));
+                        return Err(refusal.unwrap_or_else(|| error.name()));
+                    }
+                },
+                Err(why) => why,
+            };
+            if clock::now() >= until {
+                return Err(format!("{}: {why}", self.id));
+            }
+            timer::sleep(RETRY).await;
+        }
+    }
+
+    async fn ask_once<Q: Message, A: Message>(
+        &self,
+        request: &Q,
+        version_max: i16,
+    ) -> Result<A, String> {
+        let known = self.coordinator.borrow_mut().take();
+        let mut connection = match known.filter(|known| !known.is_due_for_renewal()) {
+            Some(known) => known,
+            None => {
+                let mut cluster = Cluster::open(&self.servers, &self.settings).await?;
+                let address = cluster.transaction_coordinator_of(&self.id).await?;
+                Connection::open(&address, &self.settings).await?
+            }
+        };
+        let version = connection.version(Q::KEY, version_max)?;
+        let answer = connection.ask_within(request, version, ANSWER_WITHIN).await?;
+        *self.coordinator.borrow_mut() = Some(connection);
+        Ok(answer)
+    }
+}
