@@ -1,4 +1,4 @@
-"""The procedures of docs/procedures.md, and the failures that a cluster must survive unaided."""
+"""The procedures of the manual, and the failures that a cluster must survive unaided."""
 
 import os
 import shutil
@@ -6,7 +6,7 @@ import subprocess
 from functools import partial
 
 from dataset import Dataset, produce, settings_of
-from manual import follow, start_three
+from manual import follow, follow_in_shell, start_three
 from nodes import Node, free_port, until
 from runner import main
 
@@ -30,6 +30,38 @@ def lose_a_disk(site, data, victim):
     site.nodes[victim].wipe()
     data.append(site.servers(), "orders", [(n, None, b"after the loss") for n in range(3)])
     data.check(site.servers())
+
+
+def getting_started(site):
+    """Also follows the page on consumer lag, whose example continues this one."""
+    if not shutil.which("kcat"):
+        return print("    skipped: the getting-started page needs kcat")
+    _, consumed, group, topic = follow_in_shell(site, "Getting started")
+    assert consumed == "hello\n", consumed
+    assert "billing orders 0 1 1 0 " in " ".join(group.split()), group
+    assert "3600000" in topic, topic
+    assert produce(site.servers(), "orders", [(0, None, b"unread")] * 500) == []
+    group = follow_in_shell(site, "Find the cause of rising consumer lag")[0]
+    assert "billing orders 0 1 501 500 " in " ".join(group.split()), group
+
+
+def tls_and_scram(site):
+    if not shutil.which("openssl"):
+        return print("    skipped: the page on TLS and SCRAM needs openssl")
+    consumed = follow_in_shell(site, "Start three nodes with TLS and SCRAM")[-1]
+    assert consumed == "hello\n", consumed
+    # The page promises that the other procedures work with its start command.
+    site.until_replicated()
+    site.nodes[2].stop()
+    site.nodes[2].wipe()
+    site.nodes[2].start().ready()
+    site.weir("cluster", "restart-check", "1", "--wait")
+    site.until_replicated()
+    assert all(len(row["replicas"]) == 3 for row in site.table("cluster", "partitions"))
+    wrong = site.top / "wrong.properties"
+    wrong.write_text((site.top / "admin.properties").read_text().replace("ADMIN_", "WRONG_"))
+    assert site.run("topic", "list", "--command-config", str(wrong)).returncode != 0
+    assert "orders" in site.weir("topic", "list")
 
 
 def one_to_three(site):
@@ -103,9 +135,9 @@ def lost_majority(site):
     nodes[2].wipe()
     nodes[3].start()
     until("node 3 waits for a majority", lambda: "trying again" in nodes[3].output())
-    follow(site, "Recover from a lost majority", only=0)
+    follow(site, "Recover from a lost majority")
     data.append(site.servers(), "orders", [(n % 3, None, b"new %d" % n) for n in range(300)])
-    follow(site, "Recover from a lost majority", only=1)
+    follow(site, "Bring back a lost node")
     site.until_replicated()
     site.weir("cluster", "elect-leaders")
     data.check(site.servers())
@@ -234,6 +266,8 @@ def promote_a_shadow(site):
 SCENARIOS = [
     lost_majority,
     a_full_disk_hands_over,
+    getting_started,
+    tls_and_scram,
     one_to_three,
     add_and_drain,
     add_a_broker,
