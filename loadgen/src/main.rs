@@ -66,7 +66,7 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
         Some(Command::Agent(args)) => on_runtime(|session| agent::serve(args, session)),
         Some(Command::Selftest(args)) => on_runtime(|session| selftest::run(args, session)),
         Some(Command::Report(args)) => report::again(&args),
-        Some(Command::Site(args)) => report::together::site(&args),
+        Some(Command::Site(args)) => report::multi_run::site(&args),
         Some(Command::Schema) => report::schema(),
         Some(Command::Completion { shell }) => {
             cli::complete(shell);

@@ -12,7 +12,7 @@ use crate::options::args::Partitioner;
 use crate::workers::contents::Contents;
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Window;
-use crate::workers::sender::{SealedBatch, Sender};
+use crate::workers::sender::{BatchSender, SealedBatch};
 use crate::workers::verifier::Span;
 use model::limits;
 use model::record_batch::BatchBuilder;
@@ -51,7 +51,7 @@ impl Filling {
         Self { builder, planned, first_sequence: 0, ended: 0, opened: Nanos(0), number: 0 }
     }
 
-    fn seal(&mut self, slot: usize, outbox: &Sender, outcome: &mut ProducerOutcome) {
+    fn seal(&mut self, slot: usize, outbox: &BatchSender, outcome: &mut ProducerOutcome) {
         let args = &outbox.producer.args;
         let (mut bytes, planned) = outbox.spare.borrow_mut().pop().unwrap_or_default();
         if let Some(known) = &*outbox.identity.borrow() {
@@ -102,7 +102,7 @@ pub(super) struct Accumulator {
 }
 
 impl Accumulator {
-    pub(super) fn begin(outbox: &Sender) -> Self {
+    pub(super) fn begin(outbox: &BatchSender) -> Self {
         let producer = &outbox.producer;
         let args = &producer.args;
         let slots = producer.layout.slots();
@@ -126,7 +126,7 @@ impl Accumulator {
 
     /// Makes the records that are due, up to a number, and seals the batches that are. Returns the time then, when the
     /// next record is due (`None`: there is none any more), and how many were made.
-    pub(super) fn burst(&mut self, outbox: &Sender) -> (Nanos, Option<Nanos>, u64) {
+    pub(super) fn burst(&mut self, outbox: &BatchSender) -> (Nanos, Option<Nanos>, u64) {
         let producer = &outbox.producer;
         let (mut now, mut unix_ms) = (clock::now(), clock::unix_ms());
         let (mut burst, mut bytes_made, mut next_due) = (0, 0u64, None);
@@ -195,7 +195,7 @@ impl Accumulator {
     /// Puts a record into its batch; returns its bytes.
     fn make(
         &mut self,
-        outbox: &Sender,
+        outbox: &BatchSender,
         planned: Nanos,
         (now, unix_ms): (Nanos, i64),
         outcome: &mut ProducerOutcome,
@@ -256,7 +256,7 @@ impl Accumulator {
     /// Seals the batches that waited for as long as they may, or all once nothing more is planned.
     fn seal_due(
         &mut self,
-        outbox: &Sender,
+        outbox: &BatchSender,
         now: Nanos,
         goes_on: bool,
         outcome: &mut ProducerOutcome,
@@ -278,7 +278,7 @@ impl Accumulator {
     }
 
     /// Seals every batch: a transaction ends.
-    pub(super) fn seal_all(&mut self, outbox: &Sender) {
+    pub(super) fn seal_all(&mut self, outbox: &BatchSender) {
         self.seal_due(outbox, clock::now(), false, &mut outbox.outcome.borrow_mut());
     }
 
@@ -300,7 +300,7 @@ impl Accumulator {
     }
 
     /// Planned, but its time never came: its latency has no end either.
-    pub(super) fn count_unsent(&mut self, outbox: &Sender) {
+    pub(super) fn count_unsent(&mut self, outbox: &BatchSender) {
         let producer = &outbox.producer;
         let mut outcome = outbox.outcome.borrow_mut();
         for (slot, batch) in self.filling.iter().enumerate() {

@@ -3,7 +3,7 @@
 use crate::workers::accumulator::{Accumulator, BURST_RECORDS};
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::{INTERVAL, Progress};
-use crate::workers::sender::{Known, RETRY, Sender};
+use crate::workers::sender::{BatchSender, Known, RETRY};
 use crate::workers::transaction::Transactions;
 use client::{Connection, Settings};
 use model::ErrorCode;
@@ -24,7 +24,7 @@ const IDENTITY_WITHIN: Duration = Duration::from_secs(30);
 impl Producer {
     /// Runs the schedule to its end and waits for the answers.
     pub(crate) async fn run(self) -> Result<ProducerOutcome, String> {
-        let outbox = Sender::open(self).await;
+        let outbox = BatchSender::open(self).await;
         let known = vec![0; outbox.producer.layout.slots()];
         if outbox.producer.args.is_idempotent() {
             identify(&outbox, known).await;
@@ -49,7 +49,7 @@ impl Producer {
 
 /// Has the cluster know this producer: by an id that nobody has, or by its transactional id, in a new epoch. Its sequence
 /// numbers begin with these.
-async fn identify(outbox: &Sender, sequences_from: Vec<u64>) {
+async fn identify(outbox: &BatchSender, sequences_from: Vec<u64>) {
     let producer = &outbox.producer;
     let known = match &outbox.transactions {
         Some(transactions) => transactions.begin().await,
@@ -72,7 +72,7 @@ async fn stopped(progress: &Progress) -> Result<(), String> {
 
 /// Ends the transaction that is open, if there is one: with all its records acknowledged it is committed, or aborted as
 /// often as was asked for. Whatever else happened to it, its records are promised to nobody.
-async fn end_transaction(outbox: &Rc<Sender>, making: &mut Accumulator) {
+async fn end_transaction(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
     let Some(transactions) = &outbox.transactions else { return };
     making.seal_all(outbox);
     outbox.settle().await;
@@ -135,7 +135,7 @@ async fn identity_at(address: &str, settings: &Settings) -> Result<model::Produc
 }
 
 /// Makes and sends what is due until nothing more is planned.
-async fn produce(outbox: &Rc<Sender>, making: &mut Accumulator) {
+async fn produce(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
     let args = &outbox.producer.args;
     loop {
         let (now, next_due, burst) = making.burst(outbox);

@@ -93,7 +93,7 @@ pub(super) struct Known {
 }
 
 /// A producer's queued and in-flight batches, with its connections to the leaders.
-pub(super) struct Sender {
+pub(super) struct BatchSender {
     pub(super) producer: Producer,
     /// What the cluster knows this producer by, if it is idempotent.
     pub(super) identity: RefCell<Option<Known>>,
@@ -117,7 +117,7 @@ pub(super) struct Sender {
     scratch: RefCell<Vec<u8>>,
 }
 
-impl Sender {
+impl BatchSender {
     /// Connects to every leader, as far as they answer.
     pub(super) async fn open(producer: Producer) -> Rc<Self> {
         let transactions = producer.args.is_transactional().then(|| {
