@@ -90,7 +90,7 @@ enum Verb {
         #[arg(default_value = "")]
         only: String,
     },
-    /// The procedures of docs/procedures.md on real processes, each followed by the loss of a disk
+    /// The procedures of docs/operations on real processes, each followed by the loss of a disk
     Procedures {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]

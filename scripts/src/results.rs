@@ -1,5 +1,5 @@
 //! What `results/` keeps: each a loadgen command, run here, with its machine and commit, and a line in
-//! the ledger.
+//! the index.
 
 use crate::steps::{self, Done, top};
 use crate::versus::Other;
@@ -145,12 +145,7 @@ pub(crate) fn run(name: &str, rounds: usize) -> Done {
         if dir.join("report.md").exists() { " or [report.md](report.md)" } else { "" }
     );
     write(&dir.join("README.md"), &text)?;
-    add_to_ledger(
-        &folder,
-        &format!(
-            "| {date} | {commit} | `cargo xtask results {name}` | {headline} | [{folder}]({folder}/README.md) |"
-        ),
-    )?;
+    add_to_index(name, &folder)?;
     steps::run("target/release/loadgen", &["site", "results"])
 }
 
@@ -240,7 +235,7 @@ fn of_bench(name: &str, rounds: usize) -> Done {
     keep(name, &commit, &text, &figures.join("; "))
 }
 
-/// Puts a comparison into `results/` and its headline into the ledger.
+/// Stores a comparison in `results/` and prints its headline.
 fn keep(name: &str, commit: &str, said: &str, headline: &str) -> Done {
     let date = output_of("date", &["-u", "+%Y-%m-%d"])?;
     let folder = format!("{date}-{name}");
@@ -252,12 +247,8 @@ fn keep(name: &str, commit: &str, said: &str, headline: &str) -> Done {
         machine()
     );
     write(&dir.join("README.md"), &text)?;
-    add_to_ledger(
-        &folder,
-        &format!(
-            "| {date} | {commit} | `cargo xtask results {name}` | {headline} | [{folder}]({folder}/README.md) |"
-        ),
-    )
+    println!("{headline}");
+    add_to_index(name, &folder)
 }
 
 /// Of what is about to be built and run.
@@ -269,13 +260,13 @@ fn write(path: &Path, text: &str) -> Done {
     std::fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// One line per folder; a run done again takes the place of the old one.
-fn add_to_ledger(folder: &str, line: &str) -> Done {
+/// Points the index of `results/` to `folder` as the newest run of the scenario `name`.
+fn add_to_index(name: &str, folder: &str) -> Done {
     let path = top().join("results/README.md");
     let text = std::fs::read_to_string(&path).map_err(|error| error.to_string())?;
-    let kept: Vec<&str> =
-        text.lines().filter(|old| !old.contains(&format!("[{folder}]"))).collect();
-    write(&path, &(kept.join("\n") + "\n" + line + "\n"))
+    let entry = format!("- [{name}]");
+    let others: Vec<&str> = text.lines().filter(|line| !line.starts_with(&entry)).collect();
+    write(&path, &format!("{}\n{entry}({folder}/README.md)\n", others.join("\n")))
 }
 
 fn output_of(program: &str, args: &[&str]) -> Result<String, String> {

@@ -188,7 +188,7 @@ fn clients(home: &Path, at: &Listeners, takes_tokens: bool) -> Done {
         ("wrong-password", sasl, over_tls(wrong), "SASL_AUTHENTICATION_FAILED"),
         ("no-rights", open, format!("security.protocol=SASL_PLAINTEXT\n{bob}"), "User:bob may not"),
         ("no-certificate", tls, format!("security.protocol=SSL\n{trust}"), "TLS"),
-        ("no-tls", tls, String::new(), "it speaks TLS"),
+        ("no-tls", tls, String::new(), "the listener uses TLS"),
     ] {
         let (code, text) = loadgen(home, name, address, &properties, PLAIN_LOAD)?;
         if code != Some(5) || !text.contains(said) {

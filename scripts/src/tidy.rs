@@ -5,7 +5,7 @@ use crate::{mutants, regressions, structure};
 use std::fs;
 
 /// Which rooms a room may use. Anything else is a change of the architecture: change
-/// engine/ARCHITECTURE.md first.
+/// docs/internals/architecture.md first.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/model", &[]),
     ("engine/transcript", &[]),

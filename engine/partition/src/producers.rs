@@ -524,7 +524,7 @@ impl Producers {
     }
 }
 
-/// The bytes of a snapshot, see `FORMAT.md`.
+/// The bytes of a snapshot, see `docs/internals/storage-format.md`.
 mod snapshot {
     use super::{Aborted, Entry, KnownBatch, Producers};
     use model::{Offset, ProducerId, crc32c};

@@ -1,7 +1,7 @@
 //! One partition's log on disk, and the directory that holds many.
 //!
 //! In: validated record batches. Out: offsets, bytes of batches, what is written and durable.
-//! Never: requests, ISR, other replicas. On-disk format: FORMAT.md.
+//! Never: requests, ISR, other replicas. On-disk format: docs/internals/storage-format.md.
 #![forbid(unsafe_code)]
 
 pub mod directory;

@@ -66,7 +66,7 @@ pub(crate) fn tell_found(found: &Found) {
         error!("The log directory is offline.", dir = path.display(), error = failure);
     }
     for text in &found.warnings {
-        warning!("Startup found a problem in the log directories.", detail = text);
+        warning!("{text}");
     }
     for FoundDir { dir, replay, .. } in &found.dirs {
         if let Some(lost) = &replay.lost {

@@ -1,7 +1,8 @@
 //! Cutting a log at its end: for a replica that has what its leader does not.
 //!
 //! What was behind a cut never comes back. The journal knows of the cut before any file changes, so that a start
-//! finishes it, and that it is done before anything is appended, so that no start does it again (`FORMAT.md`).
+//! finishes it, and that it is done before anything is appended, so that no start does it again
+//! (`docs/internals/storage-format.md`).
 
 use crate::StorageError;
 use crate::journal::frame::{Entry, EntryKind, LogPosition};

@@ -584,7 +584,7 @@ def main():
     writer, mover = Writer(ALL, TOPIC, PARTITIONS, rest), Writer(ALL, "moved", 2, rest)
     transactor, workers = Transactor(ALL, "exact", 3), [Worker(ALL, TOPIC, protocol) for protocol in ["classic", "consumer"]]
     transactor.rest += rest
-    # With more, librdkafka may raise its epoch at a change of leaders, and send as new what is there (TESTING.md).
+    # With more, librdkafka can duplicate records after a leader change (docs/limitations.md).
     writer.in_flight = mover.in_flight = 1
     for thread in [transactor, *workers, writer, mover]:
         thread.start()

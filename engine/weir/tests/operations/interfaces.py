@@ -22,16 +22,22 @@ JSON_COMMANDS += [
 LOAD = ["--rate", "1000", "--partitions", "2", "--duration", "2s", "--warmup", "1s"]
 
 
+def visible_aliases(text):
+    lists = re.findall(r"\[alias(?:es)?:\s([^]]*)\]", text)
+    return re.findall(r"[\w.-]+", " ".join(lists))
+
+
 def flags(program, path=()):
     """Every command and flag that the help lists, including visible aliases."""
     text = subprocess.run(
         [program, *path, "--help"], check=False, capture_output=True, text=True
     ).stdout
     declared = re.findall(r"^ {2,6}(?:-\w, )?(--[\w.-]+)", text, re.MULTILINE)
-    aliases = re.findall(r"--[\w.-]+", " ".join(re.findall(r"\[alias(?:es)?: (.*?)\]", text)))
+    aliases = [alias for alias in visible_aliases(text) if alias.startswith("--")]
     names = {" ".join([*path, flag]) for flag in declared + aliases}
     for section in re.findall(r"^Commands:\n(.*?)\n\n", text, re.MULTILINE | re.DOTALL):
-        for command in set(re.findall(r"^  (\S+)", section, re.MULTILINE)) - {"help"}:
+        commands = re.findall(r"^  (\S+)", section, re.MULTILINE) + visible_aliases(section)
+        for command in set(commands) - {"help"}:
             names |= flags(program, (*path, command))
     return names
 

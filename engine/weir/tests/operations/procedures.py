@@ -134,7 +134,7 @@ def lost_majority(site):
     nodes[2].kill()
     nodes[2].wipe()
     nodes[3].start()
-    until("node 3 waits for a majority", lambda: "trying again" in nodes[3].output())
+    until("node 3 waits for a majority", lambda: "retrying" in nodes[3].output())
     follow(site, "Recover from a lost majority")
     data.append(site.servers(), "orders", [(n % 3, None, b"new %d" % n) for n in range(300)])
     follow(site, "Bring back a lost node")

@@ -227,10 +227,10 @@ fn a_node_alone_is_a_cluster_of_one_that_lacks_nothing() {
         serde_json::from_str(&done(&broker, "cluster reassign plan --brokers 1")).unwrap();
     assert_eq!(plan, serde_json::json!({"version": 1, "partitions": []}), "all is where it may be");
     let why = refused(&broker, "cluster reassign plan --brokers 1,2");
-    assert!(why.contains("there is no broker 2"), "{why}");
+    assert!(why.contains("broker 2 does not exist"), "{why}");
     let why = refused(&broker, "cluster reassign plan --brokers 1 --replication-factor 2");
-    assert!(why.contains("2 replicas on 1 brokers"), "{why}");
-    assert!(refused(&broker, "cluster unregister 1").contains("broker 1 serves"));
+    assert!(why.contains("replication factor 2 exceeds the 1 brokers"), "{why}");
+    assert!(refused(&broker, "cluster unregister 1").contains("broker 1 is running"));
     assert!(refused(&broker, "cluster unregister 7").contains("BROKER_ID_NOT_REGISTERED"));
     done(&broker, "cluster reassign verify");
     done(&broker, "cluster reassign cancel");
@@ -262,7 +262,10 @@ fn a_disk_is_emptied_while_a_producer_goes_on() {
         [0, 1].map(|dir| rows[dir][what].as_u64().unwrap())
     };
     assert!(refused(&broker, "cluster move 1 /nowhere --topic t").contains(&new));
-    assert!(refused(&broker, &format!("cluster move 1 {new} --topic u")).contains("no such"));
+    assert!(
+        refused(&broker, &format!("cluster move 1 {new} --topic u"))
+            .contains("no matching partition")
+    );
     // It is held back, given up, and begun again just before a kill.
     for (to, coming) in [(&new, 1), (&old, 0), (&new, 1)] {
         done(&broker, &format!("cluster move 1 {to} --topic t --partitions 0"));

@@ -284,7 +284,7 @@ fn bad_directories_and_flags_are_explained() {
     let file = other.path().join("file");
     std::fs::write(&file, "x").unwrap();
     let (code, text) = said(&["--data-dir", file.to_str().unwrap()]);
-    assert!(code == 1 && text.contains("cannot be made"), "{code} {text}");
+    assert!(code == 1 && text.contains("cannot be created"), "{code} {text}");
     for number in 0..2 {
         let _ = std::fs::write(
             other.path().join(format!("superblock.{number}")),

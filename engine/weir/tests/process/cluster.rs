@@ -238,9 +238,9 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
         let at = format!("127.0.0.1:{}", cluster.controllers[which]);
         cluster.until_done(&["add-controller", &at]);
         let (is_done, output) = cluster.does(&["add-controller", &at]);
-        assert!(is_done && output.contains("already has a vote"), "{output}");
+        assert!(is_done && output.contains("is already a voter"), "{output}");
         let broker = format!("127.0.0.1:{}", cluster.brokers[which]);
-        assert!(cluster.does(&["add-controller", &broker]).1.contains("is no controller"));
+        assert!(cluster.does(&["add-controller", &broker]).1.contains("is not a controller"));
     }
     cluster.until_voters_are(&[1, 2, 3]);
     cluster.until(|client| made(client, "t", 3));
@@ -269,7 +269,7 @@ fn a_cluster_grows_from_one_node_and_its_controllers_change() {
     let left: Vec<i64> = [1, 2, 3].into_iter().filter(|id| *id != active).collect();
     assert_ne!(cluster.until_voters_are(&left), active);
     cluster.until(|client| made(client, "v", 1));
-    assert!(cluster.does(&["remove-controller", &active.to_string()]).1.contains("has no vote"));
+    assert!(cluster.does(&["remove-controller", &active.to_string()]).1.contains("is not a voter"));
 }
 
 /// Two of three lose their disks: nobody decides any more until somebody says that they are gone.
@@ -301,22 +301,22 @@ fn one_controller_is_left_and_told_to_decide_alone() {
         (output.status.success(), String::from_utf8(said).unwrap())
     };
     let (done, said) = decide_alone(&cluster, &["--execute"]);
-    assert!(!done && said.contains("another process has it"), "{said}");
+    assert!(!done && said.contains("another process holds the lock"), "{said}");
     cluster.kill_one(0);
     let (done, said) = decide_alone(&cluster, &["--execute"]);
-    assert!(!done && said.contains("it is not gone"), "{said}");
+    assert!(!done && said.contains("still responds"), "{said}");
     for which in [1, 2] {
         cluster.kill_one(which);
         std::fs::remove_dir_all(cluster.dir.path().join(which.to_string())).unwrap();
     }
     let speaks_otherwise = std::net::TcpListener::bind(("127.0.0.1", cluster.controllers[1]));
     let (done, said) = decide_alone(&cluster, &["--execute"]);
-    assert!(!done && said.contains("it is not gone"), "{said}");
+    assert!(!done && said.contains("still responds"), "{said}");
     drop(speaks_otherwise.unwrap());
     let (done, said) = decide_alone(&cluster, &[]);
     assert!(done && said.contains("Nothing was changed"), "{said}");
     let (done, said) = decide_alone(&cluster, &["--execute"]);
-    assert!(done && said.contains("decides alone from now on"), "{said}");
+    assert!(done && said.contains("is now the only voter"), "{said}");
     cluster.nodes[0] = cluster.start_one(0);
     cluster.until_voters_are(&[1]);
     // What the others may have had is given up, too, where somebody says so: it was killed, and they were in sync.
@@ -393,7 +393,7 @@ fn topics_that_the_controllers_log_does_not_know_are_not_removed() {
     let listeners = "--listeners=127.0.0.1:0,CONTROLLER://127.0.0.1:0";
     let said = weir(&[BEGINS[0], BEGINS[1], listeners, &data, &metadata]).output().unwrap();
     let said = String::from_utf8(said.stderr).unwrap();
-    assert!(said.contains("does not know the topics in log.dirs"), "{said}");
+    assert!(said.contains("does not include the topics in log.dirs"), "{said}");
     broker.kill_and_start_again();
     assert!(has_its_record(&broker));
 }
@@ -466,7 +466,7 @@ fn a_controller_finds_its_log_whatever_the_order_of_log_dirs() {
     for [first, second] in [["a", "b"], ["b", "a"]] {
         let dirs = format!("--log.dirs={0}/{first},{0}/{second}", dir.path().display());
         let mut node = Heard::start(&[BEGINS[0], BEGINS[1], &dirs, &listeners, "--weir.shards=1"])
-            .until_it_says(" serves 127");
+            .until_it_says("The broker has started.");
         runtime::process::terminate(node.0.id());
         assert!(node.0.wait().unwrap().success());
     }
@@ -494,7 +494,8 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     let drain = ["cluster", "balance", "--without", "3", "--execute", "--throttle", "1000"];
     cluster.until_done(&drain[1..4]);
     let mut first = admin(&drain).spawn().unwrap();
-    cluster.until(|_| says(&drain[..4]).contains("1 partitions are on their way").then_some(()));
+    cluster
+        .until(|_| says(&drain[..4]).contains("1 partitions are being reassigned").then_some(()));
     let _ = (first.kill(), first.wait());
     assert!(is_throttled());
     let ran = admin(&[&drain[..6], &["100000000"]].concat()).output().unwrap();
@@ -516,7 +517,7 @@ fn without_a_majority_a_broker_still_says_what_it_knows_and_what_to_do() {
     [1, 2].into_iter().for_each(|which| cluster.kill_one(which));
     cluster.until(|_| {
         let (is_done, said) = cluster.does(&["describe"]);
-        let tells_all = ["none answers", "partitions without leader", "decide-alone"]
+        let tells_all = ["none answers", "partitions without leader", "recover-quorum"]
             .iter()
             .all(|part| said.contains(part));
         (!is_done && tells_all).then_some(())
@@ -699,21 +700,21 @@ fn who_cannot_be_a_controller_says_why() {
             }
         };
         let elsewhere = [controller, "--node.id=1", &listener(two), &servers(&[one]), &at("1")];
-        check(&elsewhere, "another process has it");
+        check(&elsewhere, "another process holds the lock");
         let _ = alone.kill();
         let _ = alone.wait();
         check(
             &[controller, "--node.id=3", &listener(one), &servers(&[one]), &at("1")],
-            "is of the controller with node.id=1, not 3",
+            "belongs to the controller with node.id=1, not 3",
         );
         check(
             &[controller, "--node.id=1", "--listeners=127.0.0.1:0", &at("3")],
-            "no listener is for controllers",
+            "no controller listener",
         );
         let combined = "--process.roles=broker,controller";
         check(
             &[combined, "--node.id=1", "--listeners=127.0.0.1:0", &servers(&[one]), &at("3")],
-            "no listener is for controllers",
+            "no controller listener",
         );
         // Two that have the same id.
         let twins = servers(&[two, three]);
@@ -721,7 +722,7 @@ fn who_cannot_be_a_controller_says_why() {
             &[controller, "--node.id=5", &listener(two), &twins, &at("4")],
             &[controller, "--node.id=5", &listener(three), &twins, &at("5")],
         ]);
-        if !said.contains("each needs one of its own") {
+        if !said.contains("each needs a unique id") {
             wrong.push(format!("two with the same id: {said}"));
         }
         if wrong.is_empty() { Ok(()) } else { Err(wrong.join("; ")) }
@@ -819,7 +820,7 @@ fn a_shadow_has_every_record_and_is_never_in_sync() {
     });
     cluster.until_done(&["balance"]);
     let (is_done, said) = cluster.does(&["balance", "--without", "3", "--execute"]);
-    assert!(!is_done && said.contains("broker 3 has 1 replicas still"), "{said}");
+    assert!(!is_done && said.contains("broker 3 still has 1 replicas"), "{said}");
     cluster.signal(2, "TERM");
     assert!(cluster.nodes[2].wait().unwrap().success());
     cluster.settings = &[];
@@ -887,9 +888,9 @@ fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
         Heard::start(&[&join, &node, &data, "--listeners=127.0.0.1:0", "--weir.shards=1"])
     };
     Heard::start(&["--join=127.0.0.1:1"]).until_it_says("needs --node.id");
-    join(ours.brokers[0], 3).until_it_says("is no controller");
-    join(ours.controllers[0], 1).until_it_says("choose another id");
-    let joined = join(ours.controllers[0], 2).until_it_says(" serves 127");
+    join(ours.brokers[0], 3).until_it_says("is not a controller");
+    join(ours.controllers[0], 1).until_it_says("choose another ID");
+    let joined = join(ours.controllers[0], 2).until_it_says("The broker has started.");
     let (from, copy) = (ours.dir.path().join("joins-2"), ours.dir.path().join("copy"));
     // Files come and go meanwhile.
     Command::new("cp").arg("-a").args([&from, &copy]).status().unwrap();
@@ -898,14 +899,14 @@ fn a_broker_joins_by_one_address_or_says_why_it_cannot() {
         format!("--log.dirs={}", copy.display()),
     );
     Heard::start(&[&to, &data, "--node.id=2", "--listeners=127.0.0.1:0", "--weir.shards=1"])
-        .until_it_says("if this one is a copy");
+        .until_it_says("if this one is a clone");
     let strange = format!("127.0.0.1:{}", other.controllers[0]);
-    assert!(ours.does(&["add-controller", &strange]).1.contains("is of cluster"));
+    assert!(ours.does(&["add-controller", &strange]).1.contains("belongs to cluster"));
     let forget = UnregisterBrokerRequest { broker_id: 2 };
     let told: UnregisterBrokerResponse = ours.until(|client| Some(client.ask(&forget, 0)));
     assert_eq!(told.error_code, 0);
-    joined.until_it_says("is not this program any more").0.wait().unwrap();
-    join(other.controllers[0], 2).until_it_says("belongs to a member of cluster");
+    joined.until_it_says("is no longer valid: another process registered").0.wait().unwrap();
+    join(other.controllers[0], 2).until_it_says("log.dirs belongs to cluster");
 }
 
 #[test]
@@ -931,7 +932,11 @@ fn a_node_brings_its_topics_again_if_its_cluster_could_not_commit_them() {
     broker.child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(broker.child.stderr.take().unwrap()).lines();
     for _ in 0..3 {
-        assert!(lines.any(|line| line.unwrap().contains("the controller waits")));
+        assert!(
+            lines.any(|line| line
+                .unwrap()
+                .contains("The controller is waiting for free disk space"))
+        );
     }
     let _ = broker.child.kill();
     std::fs::remove_file(ballast).unwrap();

@@ -32,9 +32,9 @@ fn errors_say_what_is_wrong_and_what_to_do() {
         (["serve", "--config", &at("list.toml")], 2, "log.dirs: expected a string"),
         (["serve", "--config", &at("secure.properties")], 2, "ssl.keystore.location"),
         (["serve", "--config", &at("none.toml")], 2, "none.toml: No such file"),
-        (["serve", "--log.dirs", &at("link")], 1, "a link that leads nowhere"),
+        (["serve", "--log.dirs", &at("link")], 1, "a dangling link"),
         (["serve", "--log.dirs", &at("file")], 1, "Not a directory"),
-        (["inspect", "--details", &at(".")], 1, "name files in it"),
+        (["inspect", "--details", &at(".")], 1, "specify files such as"),
     ] {
         let (found, text) = told(&args);
         assert_eq!(found, Some(code), "{args:?}: {text}");

@@ -138,8 +138,8 @@ fn where_it_cannot_listen_it_says_why() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap().to_string();
     for (listeners, code, said) in [
-        (taken.as_str(), 1, "stop what listens there"),
-        ("203.0.113.5:9092", 1, "no such address"),
+        (taken.as_str(), 1, "stop the process that uses this port"),
+        ("203.0.113.5:9092", 1, "choose an address of this machine"),
         ("INTERNAL://127.0.0.1:0", 2, "listener.security.protocol.map"),
         ("SSL://127.0.0.1:0", 2, "ssl.keystore.location"),
     ] {

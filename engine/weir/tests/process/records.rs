@@ -229,7 +229,7 @@ fn what_cannot_be_read_hides_nothing_behind_it_and_can_be_taken_out() {
         String::from_utf8_lossy(&repaired.stdout).into_owned()
     };
     let told = repair(&[]);
-    assert!(told.contains("t-0: no damage, but 1 batches"), "{told}");
+    assert!(told.contains("t-0: no corruption, but 1 batches"), "{told}");
     assert!(told.contains("--empty-unreadable") && !told.contains("quarantine"), "{told}");
     let told = repair(&["--empty-unreadable", "--partition", "t-0"]);
     assert!(told.contains("t-0: 1 batches are empty now") && told.contains("quarantine"), "{told}");
@@ -289,7 +289,7 @@ fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
         assert_eq!(broker.client().produce("t", 1, &good).unwrap().0, 0);
         let _ = broker.child.kill();
         let _ = broker.child.wait();
-        repair(&[]).contains("bytes are in memory")
+        repair(&[]).contains("bytes are in the shared-memory tail cache")
     });
     assert!(is_in_memory);
     let inside = |dir| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
@@ -392,7 +392,7 @@ fn what_repair_cuts_is_kept_in_quarantine() {
         .unwrap();
     let told = String::from_utf8_lossy(&repaired.stdout).into_owned();
     assert!(repaired.status.success(), "{told}{}", String::from_utf8_lossy(&repaired.stderr));
-    assert!(told.contains("t-0: cut at offset 10") && told.contains("quarantine"), "{told}");
+    assert!(told.contains("t-0: truncated at offset 10") && told.contains("quarantine"), "{told}");
     let quarantined = std::fs::read_dir(dir.join("quarantine")).unwrap().next().unwrap().unwrap();
     let kept = std::fs::read(quarantined.path().join("00000000000000000000.log")).unwrap();
     assert_eq!(kept, bytes, "all that was there");

@@ -139,7 +139,7 @@ fn a_shadow_has_every_batch_where_it_was_and_can_go_on_by_itself() {
     let _ = (shadow.child.kill(), shadow.child.wait());
     let dir = shadow.dir.path().to_owned();
     let why = refusal(&dir, &[]);
-    assert!(why.contains("is a copy of cluster") && why.contains("copy-of"), "{why}");
+    assert!(why.contains("is a shadow of cluster") && why.contains("copy-of"), "{why}");
     drop(source);
 
     // The source is lost: the copy has its records, and where its groups were.

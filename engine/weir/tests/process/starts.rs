@@ -422,7 +422,7 @@ fn rot_that_only_deduplication_reads_costs_that_alone() {
     assert_eq!(client.produce("t", -1, &batch(3, 1)).unwrap(), (0, 15), "it goes on");
     let (_, error) = fetch_all(&mut client, 0, 0);
     assert_ne!(error, ErrorCode::None, "the rotten batch itself is told");
-    assert!(place.told().contains("is forgotten"), "{}", place.told());
+    assert!(place.told().contains("producer state before this offset is lost"), "{}", place.told());
 }
 
 #[test]
@@ -555,6 +555,6 @@ fn a_port_in_use_leaves_the_directory_as_it_was() {
     assert!(!refused.status.success());
     assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot listen"));
     let broker = Broker::start(&dirs, &place.log);
-    assert!(!place.told().contains("not stopped cleanly"), "{}", place.told());
+    assert!(!place.told().contains("after an unclean shutdown"), "{}", place.told());
     broker.stop();
 }

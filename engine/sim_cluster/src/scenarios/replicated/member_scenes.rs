@@ -192,7 +192,7 @@ fn a_second_broker_of_an_id_gives_up() {
     run.world.run_for(Duration::from_secs(55));
     assert_eq!(*run.members[2].ended.borrow(), None, "the first may be just gone");
     run.world.run_for(Duration::from_secs(10));
-    assert!(run.members[2].ended.take().unwrap().unwrap_err().contains("choose another id"));
+    assert!(run.members[2].ended.take().unwrap().unwrap_err().contains("choose another ID"));
 }
 
 #[test]
