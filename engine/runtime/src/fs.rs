@@ -255,6 +255,24 @@ pub async fn replace_all(paths: &[PathBuf], bytes: &[u8]) -> io::Result<Vec<(Pat
     Ok(failed)
 }
 
+/// Writes these ranges of `bytes` into an existing file, gives it their length, and syncs it.
+///
+/// # Errors
+/// As open(2), write(2) and fsync(2). The file may then be partly written.
+pub async fn patch(path: &Path, bytes: &[u8], ranges: &[std::ops::Range<usize>]) -> io::Result<()> {
+    let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() })?;
+    for range in ranges {
+        let mut writer = ChunkWriter::with_capacity(range.len());
+        writer.append(&bytes[range.clone()]);
+        file.write_at(&mut vec![writer.disk_range(0..range.len())], range.start as u64, false)
+            .await?;
+    }
+    if file.len()? > bytes.len() as u64 {
+        file.set_len(bytes.len() as u64)?;
+    }
+    file.sync(false).await
+}
+
 /// Makes a file of these bytes alone.
 async fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<File> {
     let file = File::create_empty(path).await?;

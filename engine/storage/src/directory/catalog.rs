@@ -1,7 +1,8 @@
-//! The topics of a directory: ids, names, partition counts and settings; what is set on groups, and who may do what.
+//! The catalog: a broker's topics, group configuration, ACLs and users, stored twice in every log directory.
 
 use crate::StorageError;
 use model::{Topic, TopicId, TopicName, TopicPartition, crc32c};
+use runtime::file::{File, OpenOptions};
 use runtime::fs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ pub struct Catalog {
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
     /// Which partitions are here, of topics that other brokers have, too; of all others every partition is.
     pub here: BTreeMap<TopicId, BTreeSet<i32>>,
-    /// Who may log in, and do what, as records of a cluster's metadata.
+    /// ACLs, SCRAM users and dynamic broker configuration, as encoded metadata records.
     pub secured: Arc<Vec<Vec<u8>>>,
 }
 
@@ -75,13 +76,21 @@ impl Catalog {
     /// Unreadable, or copies exist and all are damaged.
     pub async fn load_all(directories: &[&Path]) -> Result<LoadedCatalog, StorageError> {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
-        let mut missing = 0;
+        let (mut missing, mut is_split) = (0, false);
         for directory in directories {
             let mut newest: Option<Self> = None;
             for copy in Self::paths(&[directory]) {
                 match fs::read(&copy).await {
                     Ok(bytes) => match Self::decode(&bytes) {
                         Some(read) => {
+                            if newest
+                                .as_ref()
+                                .is_some_and(|first| first.generation != read.generation)
+                            {
+                                // A kill interrupted an append, so the first copy may not be durable yet.
+                                sync(&copy.with_extension("0")).await?;
+                                is_split = true;
+                            }
                             let is_newer = |known: &Self| read.generation > known.generation;
                             if newest.as_ref().is_none_or(is_newer) {
                                 newest = Some(read);
@@ -106,7 +115,7 @@ impl Catalog {
             });
         }
         let mut loaded = Self::merged(found);
-        loaded.is_behind |= !damaged.is_empty() || missing > 0;
+        loaded.is_behind |= !damaged.is_empty() || missing > 0 || is_split;
         loaded.damaged = damaged;
         Ok(loaded)
     }
@@ -176,7 +185,7 @@ impl Catalog {
         assert!(self.here.len() <= self.topics.len(), "of each topic once");
     }
 
-    fn paths(directories: &[&Path]) -> Vec<PathBuf> {
+    pub(super) fn paths(directories: &[&Path]) -> Vec<PathBuf> {
         let copies = |dir: &&Path| -> Vec<PathBuf> {
             (0..COPIES).map(|copy| dir.join(format!("catalog.{copy}"))).collect()
         };
@@ -216,21 +225,8 @@ impl Catalog {
     }
 
     /// `None` if a text is too long.
-    fn encode(&self) -> Option<Vec<u8>> {
+    pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut out = MAGIC.to_vec();
-        let put = |out: &mut Vec<u8>, text: &str| {
-            out.extend_from_slice(&u16::try_from(text.len()).ok()?.to_be_bytes());
-            out.extend_from_slice(text.as_bytes());
-            Some(())
-        };
-        let put_settings = |out: &mut Vec<u8>, settings: &BTreeMap<String, String>| {
-            out.extend_from_slice(&(settings.len() as u32).to_be_bytes());
-            for (name, value) in settings {
-                put(out, name)?;
-                put(out, value)?;
-            }
-            Some(())
-        };
         let version = match (self.secured.is_empty(), self.here.is_empty(), self.groups.is_empty())
         {
             (true, true, true) => VERSION_WITHOUT_GROUPS,
@@ -244,10 +240,7 @@ impl Catalog {
         self.directories.iter().for_each(|id| out.extend_from_slice(&id.0));
         out.extend_from_slice(&(self.topics.len() as u32).to_be_bytes());
         for topic in &self.topics {
-            out.extend_from_slice(&topic.id.0);
-            put(&mut out, &topic.name)?;
-            out.extend_from_slice(&topic.partitions.to_be_bytes());
-            put_settings(&mut out, &topic.settings)?;
+            put_topic(&mut out, topic)?;
         }
         out.extend_from_slice(&(self.deleted.len() as u32).to_be_bytes());
         self.deleted.iter().for_each(|id| out.extend_from_slice(&id.0));
@@ -339,6 +332,31 @@ impl Catalog {
             secured: Arc::new(secured),
         })
     }
+}
+
+async fn sync(path: &Path) -> Result<(), StorageError> {
+    assert!(path.ends_with("catalog.0"), "an append writes the first copy first");
+    let failed = |error| StorageError::of(path, "sync", &error);
+    File::open(path, OpenOptions::default()).map_err(failed)?.sync(false).await.map_err(failed)
+}
+
+fn put(out: &mut Vec<u8>, text: &str) -> Option<()> {
+    out.extend_from_slice(&u16::try_from(text.len()).ok()?.to_be_bytes());
+    out.extend_from_slice(text.as_bytes());
+    Some(())
+}
+
+fn put_settings(out: &mut Vec<u8>, settings: &BTreeMap<String, String>) -> Option<()> {
+    out.extend_from_slice(&(settings.len() as u32).to_be_bytes());
+    settings.iter().try_for_each(|(name, value)| put(out, name).and_then(|()| put(out, value)))
+}
+
+/// Encodes one topic. Returns `None` if a text is too long.
+pub(super) fn put_topic(out: &mut Vec<u8>, topic: &Topic) -> Option<()> {
+    out.extend_from_slice(&topic.id.0);
+    put(out, &topic.name)?;
+    out.extend_from_slice(&topic.partitions.to_be_bytes());
+    put_settings(out, &topic.settings)
 }
 
 /// So many bytes off the front.

@@ -553,13 +553,12 @@ impl LogManager {
         }
         // A directory with partitions and no catalog is refused.
         let path = self.homes[to].path();
-        if !Catalog::load_all(&[path])
-            .await?
-            .catalog
-            .topics
-            .iter()
-            .any(|one| one.id == log.id().topic_id)
-        {
+        let mut loaded = Catalog::load(&[path]).await;
+        if loaded.is_err() {
+            // An append on another shard may have been writing each copy while it was read.
+            loaded = Catalog::load(&[path]).await;
+        }
+        if !loaded?.topics.iter().any(|one| one.id == log.id().topic_id) {
             return Err(StorageError::Unusable(format!(
                 "{}: there was no space for the catalog; free disk space, and restart the broker",
                 path.display()

@@ -3,6 +3,7 @@
 //! In: paths, topic changes. Out: logs, the catalog, directory health. Never: records.
 
 pub mod catalog;
+mod catalog_append;
 pub mod data_dir;
 pub mod data_dirs;
 pub mod high_watermarks;

@@ -5,6 +5,7 @@
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
+use crate::directory::catalog_append::{EncodedCatalog, NotAppended};
 use crate::directory::log_dir::LogDir;
 use crate::directory::reserve::with_reserve;
 use model::{Topic, TopicPartition};
@@ -13,6 +14,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// A catalog with fewer topics fits a disk block or two, so it is always replaced as a whole.
+const APPEND_FROM_TOPICS: usize = 64;
 
 /// A change that is on its way.
 #[derive(Debug)]
@@ -52,6 +56,10 @@ pub struct CatalogStore {
     is_everywhere: Cell<bool>,
     /// Nothing is left anywhere of the topics known as deleted.
     is_swept: Cell<bool>,
+    /// Whether this process has stored the current catalog, so that all its copies are durable.
+    is_durable: Cell<bool>,
+    /// The bytes of the current catalog, kept from one append to the next.
+    encoded: Cell<Option<EncodedCatalog>>,
 }
 
 impl CatalogStore {
@@ -59,7 +67,82 @@ impl CatalogStore {
     pub(crate) fn new(catalog: Catalog, is_complete: bool, is_everywhere: bool) -> Self {
         let is_swept = Cell::new(catalog.deleted.is_empty());
         let is_everywhere = Cell::new(is_everywhere);
-        Self { catalog: RefCell::new(catalog), is_complete, is_everywhere, is_swept }
+        Self {
+            catalog: RefCell::new(catalog),
+            is_complete,
+            is_everywhere,
+            is_swept,
+            is_durable: Cell::new(false),
+            encoded: Cell::new(None),
+        }
+    }
+
+    /// A copy of the current catalog.
+    pub fn snapshot(&self) -> Catalog {
+        self.catalog.borrow().clone()
+    }
+
+    /// Whether `append` may be used in place of `change`.
+    pub fn can_append(&self) -> bool {
+        let is_large = self.catalog.borrow().topics.len() >= APPEND_FROM_TOPICS;
+        is_large && self.is_durable.get() && self.is_everywhere.get()
+    }
+
+    /// Adds topics with unused names and ids as `change` would, without work for each existing topic.
+    ///
+    /// # Errors
+    /// The topics were not added.
+    pub async fn append(
+        &self,
+        topics: &[Topic],
+        homes: &[Rc<LogDir>],
+        shards: usize,
+        on_shard: impl AsyncFn(usize, TopicStep) -> Result<(), StorageError>,
+    ) -> Result<Result<(), StorageError>, StorageError> {
+        assert!(self.can_append(), "an append needs durable copies");
+        let may_be_stored = Cell::new(false);
+        let stored = async {
+            for shard in 0..shards {
+                on_shard(shard, TopicStep::Make).await?;
+            }
+            self.store_appended(topics, homes, &may_be_stored).await
+        };
+        if let Err(error) = stored.await {
+            self.is_durable.set(false);
+            for shard in (0..shards).filter(|_| !may_be_stored.get()) {
+                let _ = on_shard(shard, TopicStep::Unmake).await;
+            }
+            return Err(error);
+        }
+        add_topics(&mut self.catalog.borrow_mut(), topics);
+        let mut result = Ok(());
+        for shard in 0..shards {
+            result = on_shard(shard, TopicStep::Adopt).await.and(result);
+        }
+        Ok(result)
+    }
+
+    async fn store_appended(
+        &self,
+        topics: &[Topic],
+        homes: &[Rc<LogDir>],
+        may_be_stored: &Cell<bool>,
+    ) -> Result<(), StorageError> {
+        let online = homes.iter().filter(|home| !home.health().is_offline());
+        let dirs: Vec<&Path> = online.map(|home| home.path()).collect();
+        let current = self.encoded.take().or_else(|| EncodedCatalog::of(&self.catalog.borrow()));
+        let next = current.as_ref().and_then(|one| one.with(&self.catalog.borrow(), topics));
+        if let Some((current, next)) = current.zip(next).filter(|_| !dirs.is_empty()) {
+            let Err(failure) = current.append(&next, &dirs).await else {
+                self.encoded.set(Some(next));
+                return Ok(());
+            };
+            may_be_stored.set(failure == NotAppended::Partial);
+        }
+        // Replacing the files repairs a corrupt copy, and takes a failed directory offline.
+        let mut catalog = self.snapshot();
+        add_topics(&mut catalog, topics);
+        store_everywhere(&catalog, homes, may_be_stored).await
     }
 
     /// Changes the topics on all shards. `homes` are the data directories; `on_shard` does a step on a shard.
@@ -99,6 +182,8 @@ impl CatalogStore {
         let change = Arc::new(TopicChange { catalog, new });
         let is_stored = Cell::new(false);
         let made = self.make_and_store(&change, homes, shards, &on_shard, &is_stored).await;
+        self.is_durable.set(made.is_ok());
+        self.encoded.set(None);
         if let Err(error) = made {
             // Once a copy of the catalog may have been replaced, the next start may know the topics.
             if !change.new.is_empty() && !is_stored.get() {
@@ -140,6 +225,12 @@ impl CatalogStore {
         }
         store_everywhere(&change.catalog, homes, is_stored).await
     }
+}
+
+fn add_topics(catalog: &mut Catalog, topics: &[Topic]) {
+    assert!(!topics.is_empty(), "each generation changes something");
+    catalog.topics.extend_from_slice(topics);
+    catalog.generation += 1;
 }
 
 /// Stores the catalog in all directories in use. One is enough: another that fails holds an older one, and is offline.
