@@ -51,6 +51,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "metadata",
             "coordinator",
             "quorum",
+            "controller",
             "properties",
         ],
     ),

@@ -21,27 +21,32 @@ type Named<'n> = (i8, &'n String);
 
 impl Controller {
     /// Replaces all that is set on each resource.
-    pub fn alter_configs(&mut self, asked: &AlterConfigsRequest) -> AlterConfigsResponse {
+    pub async fn alter_configs(
+        &mut self,
+        asked: &AlterConfigsRequest,
+        rest: &mut impl AsyncFnMut(),
+    ) -> AlterConfigsResponse {
         let named: Vec<Named<'_>> =
             asked.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
-        let responses = self.change_each(&named, asked.validate_only, |me, place| {
+        let responses = self.change_each(&named, asked.validate_only, rest, |me, place| {
             let one = &asked.resources[place];
             check_whole(&one.configs)?;
             me.change_one(named[place], asked.validate_only, |set, _| {
                 alterations::replace(one.resource_type, set, &one.configs)
             })
         });
-        AlterConfigsResponse { responses, ..Default::default() }
+        AlterConfigsResponse { responses: responses.await, ..Default::default() }
     }
 
     /// Changes single settings of each resource.
-    pub fn incremental_alter_configs(
+    pub async fn incremental_alter_configs(
         &mut self,
         asked: &IncrementalAlterConfigsRequest,
+        rest: &mut impl AsyncFnMut(),
     ) -> IncrementalAlterConfigsResponse {
         let named: Vec<Named<'_>> =
             asked.resources.iter().map(|one| (one.resource_type, &one.resource_name)).collect();
-        let responses = self.change_each(&named, asked.validate_only, |me, place| {
+        let responses = self.change_each(&named, asked.validate_only, rest, |me, place| {
             let one = &asked.resources[place];
             check_changes(one.resource_type, &one.configs)?;
             me.change_one(named[place], asked.validate_only, |set, on_broker| {
@@ -50,18 +55,20 @@ impl Controller {
                 })
             })
         });
-        IncrementalAlterConfigsResponse { responses, ..Default::default() }
+        IncrementalAlterConfigsResponse { responses: responses.await, ..Default::default() }
     }
 
-    fn change_each(
+    async fn change_each(
         &mut self,
         named: &[Named<'_>],
         validate_only: bool,
+        rest: &mut impl AsyncFnMut(),
         change: impl Fn(&mut Self, usize) -> Result<(), Refusal>,
     ) -> Vec<AlterConfigsResourceResponse> {
-        let twice = repeated(named.iter());
+        let twice = repeated(named.iter(), rest).await;
         let (mut responses, mut told) = (Vec::new(), BTreeSet::new());
         for (place, one) in named.iter().enumerate() {
+            rest().await;
             if !told.insert(one) {
                 continue;
             }
@@ -72,7 +79,7 @@ impl Controller {
                 }
                 false => change(self, place),
             };
-            if changed.is_ok() && !validate_only && one.0 != RESOURCE_GROUP {
+            if changed.is_ok() && !validate_only && one.0 != RESOURCE_GROUP && !self.is_standalone {
                 let topic = (one.0 == RESOURCE_TOPIC).then_some(one.1.as_str());
                 self.on_in_sync_min_changed(topic);
             }
@@ -115,6 +122,18 @@ impl Controller {
         }
     }
 
+    /// Bounds the catalog of a standalone broker, because a group need not exist to have settings.
+    fn check_group_count(&self) -> Result<(), Refusal> {
+        const GROUPS_MAX: usize = 10_000;
+        let settings = &self.state.settings;
+        let groups = || settings.range((RESOURCE_GROUP, String::new())..).count();
+        if self.is_standalone && settings.len() >= GROUPS_MAX && groups() >= GROUPS_MAX {
+            let why = format!("at most {GROUPS_MAX} groups can have their own configuration");
+            return Err((ErrorCode::PolicyViolation, why));
+        }
+        Ok(())
+    }
+
     fn change_one(
         &mut self,
         named: Named<'_>,
@@ -123,6 +142,12 @@ impl Controller {
     ) -> Result<(), Refusal> {
         let (resource_type, name) = named;
         if let Err(refusal) = self.check_there(named) {
+            if self.is_standalone && resource_type == RESOURCE_BROKER {
+                // Tools clear the throttles of each broker id that weir.shards.as.brokers advertises.
+                let mut set = SettingValues::new();
+                change(&mut set, &self.on_brokers())?;
+                return if set.is_empty() { Ok(()) } else { Err(refusal) };
+            }
             if refusal.0 == ErrorCode::UnknownTopicOrPartition {
                 // What is asked is looked at before, as by Kafka.
                 change(&mut SettingValues::new(), &self.on_brokers())?;
@@ -142,10 +167,14 @@ impl Controller {
                 change(&mut set, &on_brokers)?;
                 let checked = group_settings::check_together(&set, &on_brokers);
                 checked.map_err(|why| (ErrorCode::InvalidConfig, why))?;
+                if before.is_empty() && !set.is_empty() {
+                    self.check_group_count()?;
+                }
             }
             _ => {
                 change(&mut set, &on_brokers)?;
-                check_in_sync_min(name, &before, &set)?;
+                // A standalone broker has no eligible leader replicas, so it may unset the value.
+                check_in_sync_min(name, if self.is_standalone { &set } else { &before }, &set)?;
             }
         }
         if validate_only {

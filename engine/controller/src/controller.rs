@@ -4,12 +4,14 @@ use crate::state::State;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use metadata::effective_config::SettingValues;
 use metadata::features::{
-    CONSUMER_GROUPS, ELIGIBLE_LEADERS, METADATA_VERSION, SHARE_GROUPS, STREAMS_GROUPS,
+    CONSUMER_GROUPS, ELIGIBLE_LEADERS, METADATA_VERSION, SHARE_GROUPS, STANDALONE_LEVELS,
+    STREAMS_GROUPS,
 };
 use metadata::topic_settings;
 use std::collections::BTreeMap;
 use wire::metadata_records::{
     AbortTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
+    RegisterBrokerRecord,
 };
 
 /// The levels of features that a new cluster has: the lowest with which everything works, so that brokers of Apache Kafka
@@ -83,6 +85,8 @@ pub struct Controller {
     written: Vec<MetadataRecord>,
     balance_at_ms: Option<u64>,
     chance: u64,
+    /// Whether this controller belongs to a standalone broker, which has no metadata log.
+    pub(crate) is_standalone: bool,
 }
 
 impl Controller {
@@ -103,6 +107,7 @@ impl Controller {
             end,
             written: Vec::new(),
             chance: seed | 1,
+            is_standalone: false,
         };
         if controller.state.is_in_transaction() {
             // Who began it will not end it, and nothing that follows would count.
@@ -114,6 +119,16 @@ impl Controller {
             controller.begin_cluster();
         }
         controller
+    }
+
+    /// The controller of a standalone broker. That broker is the only one, is never fenced, and has
+    /// fixed feature levels.
+    #[must_use]
+    pub fn standalone(mut state: State, broker_id: i32, defaults: Defaults, seed: u64) -> Self {
+        let broker = RegisterBrokerRecord { broker_id, fenced: false, ..Default::default() };
+        state.brokers.insert(broker_id, broker);
+        state.features = STANDALONE_LEVELS.map(|(name, level)| (name.to_owned(), level)).into();
+        Self { is_standalone: true, ..Self::new(state, 0, defaults, 0, seed) }
     }
 
     /// The first records of a cluster.

@@ -47,7 +47,11 @@ impl Controller {
     }
 
     /// Elects leaders as somebody asks.
-    pub fn elect_leaders(&mut self, asked: &ElectLeadersRequest) -> ElectLeadersResponse {
+    pub async fn elect_leaders(
+        &mut self,
+        asked: &ElectLeadersRequest,
+        rest: &mut impl AsyncFnMut(),
+    ) -> ElectLeadersResponse {
         let election = match asked.election_type {
             PREFERRED => Election::Preferred,
             UNCLEAN => Election::Unclean,
@@ -65,6 +69,7 @@ impl Controller {
         for ElectLeadersTopic { topic, partitions } in topics {
             let mut partition_result = Vec::new();
             for partition_id in partitions {
+                rest().await;
                 let error = self.elect_one(&topic, partition_id, election).err();
                 // Asked for all, only those are told where something was to be done.
                 if all && error == Some(ErrorCode::ElectionNotNeeded) {
@@ -76,9 +81,8 @@ impl Controller {
                     error_message: error.map(|error| error.meaning().to_owned()),
                 });
             }
-            if !all || !partition_result.is_empty() {
-                results.push(ElectLeadersTopicResult { topic, partition_result });
-            }
+            results.push(ElectLeadersTopicResult { topic, partition_result });
+            rest().await;
         }
         ElectLeadersResponse { replica_election_results: results, ..Default::default() }
     }

@@ -45,6 +45,10 @@ impl Controller {
 
     fn refuses(&self, asked: &FeatureUpdate, voters: &[i32]) -> Option<String> {
         let (name, level) = (&asked.feature, asked.max_version_level);
+        if self.is_standalone {
+            let why = || format!("a standalone broker cannot set {name} to level {level}");
+            return (self.state.features.get(name) != Some(&level)).then(why);
+        }
         let Some((_, min, max)) = FEATURES.iter().find(|(known, ..)| known == name) else {
             return Some(format!("the controllers do not support the feature {name}"));
         };

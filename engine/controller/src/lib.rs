@@ -16,6 +16,7 @@ mod partition_change;
 mod placement;
 mod reassignments;
 mod registration;
+pub mod requests;
 mod security;
 pub mod state;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which brokers get the replicas of a new partition: spread over brokers and racks, each as often first as others.
+//! Replica placement: spreads the replicas and preferred leaders of new partitions over brokers and racks.
 
 use crate::controller::Controller;
 use metadata::changes::Refusal;
@@ -16,12 +16,12 @@ impl Controller {
         let invalid = |why: String| Err((ErrorCode::InvalidReplicationFactor, why));
         if copies > there {
             return invalid(format!(
-                "{copies} replicas asked for, and {there} brokers are registered"
+                "replication factor {copies} exceeds the number of registered brokers, {there}"
             ));
         }
         let alive = self.in_turns(true);
         if alive.is_empty() {
-            return invalid("no broker is there that could have a replica now".to_owned());
+            return invalid("all brokers are fenced".to_owned());
         }
         let away = self.in_turns(false);
         let first = self.any(alive.len());
@@ -71,13 +71,13 @@ impl Controller {
     pub(crate) fn check_placed(&self, replicas: &[i32]) -> Result<(), Refusal> {
         let invalid = |why: String| Err((ErrorCode::InvalidReplicaAssignment, why));
         if replicas.is_empty() {
-            return invalid("a partition without replicas was asked for".to_owned());
+            return invalid("a partition needs at least one replica".to_owned());
         }
         if let Some(id) = metadata::alterations::first_repeated(replicas) {
             return invalid(format!("broker {id} is named twice for one partition"));
         }
         match replicas.iter().find(|id| !self.state.brokers.contains_key(id)) {
-            Some(id) => invalid(format!("there is no broker {id}")),
+            Some(id) => invalid(format!("broker {id} is not registered")),
             None => Ok(()),
         }
     }

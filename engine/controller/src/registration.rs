@@ -151,6 +151,13 @@ impl Controller {
                 ..Default::default()
             };
         };
+        if self.is_standalone {
+            return UnregisterBrokerResponse {
+                error_code: ErrorCode::InvalidRequest.code(),
+                error_message: Some("a standalone broker cannot be unregistered".to_owned()),
+                ..Default::default()
+            };
+        }
         let record = UnregisterBrokerRecord { broker_id: id, broker_epoch: known.broker_epoch };
         self.write([MetadataRecord::UnregisterBrokerRecord(record)]);
         self.change_partitions(|_, partition| {

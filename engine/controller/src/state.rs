@@ -38,6 +38,10 @@ pub struct State {
     pub topics: BTreeMap<TopicId, Topic>,
     /// The ids of topics, by name.
     pub names: BTreeMap<String, TopicId>,
+    /// The ids of the topics whose names have a '.' or a '_', by their `collision_key`.
+    collision_keys: BTreeMap<String, TopicId>,
+    /// The number of partitions of all topics.
+    pub(crate) partition_count: usize,
     /// What is set.
     pub settings: BTreeMap<Resource, SettingValues>,
     /// Levels that hold for all.
@@ -67,6 +71,7 @@ impl State {
         self.begun.is_open()
     }
 
+    /// Long: one match of all record types.
     fn change(&mut self, record: MetadataRecord) -> Result<(), String> {
         use MetadataRecord as R;
         match record {
@@ -76,19 +81,25 @@ impl State {
             R::UnfenceBrokerRecord(record) => self.broker(record.id)?.fenced = false,
             R::UnregisterBrokerRecord(record) => drop(self.brokers.remove(&record.broker_id)),
             R::TopicRecord(TopicRecord { name, topic_id }) => {
+                self.collision_keys.extend(collision_key(&name).map(|key| (key, topic_id)));
                 self.names.insert(name.clone(), topic_id);
                 self.topics.insert(topic_id, Topic { name, partitions: BTreeMap::new() });
             }
             R::RemoveTopicRecord(record) => {
                 let topic =
                     self.topics.remove(&record.topic_id).ok_or_else(|| unknown(record.topic_id))?;
+                if let Some(key) = collision_key(&topic.name) {
+                    self.collision_keys.remove(&key);
+                }
+                self.partition_count -= topic.partitions.len();
                 self.names.remove(&topic.name);
                 self.settings.remove(&(metadata::alterations::RESOURCE_TOPIC, topic.name));
             }
             R::PartitionRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
                 let topic = topic.ok_or_else(|| unknown(record.topic_id))?;
-                topic.partitions.insert(record.partition_id, record);
+                let previous = topic.partitions.insert(record.partition_id, record);
+                self.partition_count += usize::from(previous.is_none());
             }
             R::PartitionChangeRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
@@ -132,6 +143,11 @@ impl State {
             | R::AbortTransactionRecord(_) => unreachable!("looked at before"),
         }
         Ok(())
+    }
+
+    /// The topic whose name differs from `name` only by '.' and '_'.
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&Topic> {
+        self.topics.get(self.collision_keys.get(&collision_key(name)?)?)
     }
 
     fn broker(&mut self, id: i32) -> Result<&mut RegisterBrokerRecord, String> {
@@ -212,6 +228,11 @@ impl State {
         }
         all
     }
+}
+
+/// Kafka's metric names do not distinguish '.' from '_', so two topics must not differ only in those.
+fn collision_key(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
 fn unknown(topic: TopicId) -> String {

@@ -1,6 +1,7 @@
 //! What the controller decides, by example.
 
 use crate::partition_change::RECOVERING;
+use crate::requests::{ControllerRequest, QuorumView};
 use crate::{Controller, Defaults};
 use metadata::effective_config::SettingValues;
 use model::{ErrorCode, TopicId};
@@ -61,7 +62,7 @@ impl Cluster {
 
     fn create(&mut self, topic: CreatableTopic) -> CreatableTopicResult {
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        self.0.create_topics(&request).topics.remove(0)
+        decide(&mut self.0, &request).topics.remove(0)
     }
 
     fn epoch(&self, id: i32) -> i64 {
@@ -264,7 +265,7 @@ fn an_operator_has_a_new_disk_lead_if_no_old_one_can() {
         all.start_with_another_directory(1, -1);
         old_one.into_iter().for_each(|id| all.start(id, 2, -1));
         assert_eq!(all.now().0, -1);
-        all.0.elect_leaders(&unclean);
+        decide(&mut all.0, &unclean);
         assert!(all.0.may_lead(all.partition(), all.now().0));
         (all.now().0, all.partition().leader_recovery_state)
     };
@@ -273,7 +274,7 @@ fn an_operator_has_a_new_disk_lead_if_no_old_one_can() {
     [3, 2, 1].iter().for_each(|id| all.silence(&[*id]));
     all.start_with_another_directory(1, -1);
     all.beat(1, |beat| beat.offline_log_dirs = vec![directory(1)]);
-    all.0.elect_leaders(&unclean);
+    decide(&mut all.0, &unclean);
     assert_eq!(all.now().0, -1, "its disk has failed, and was not replaced");
     assert_eq!(elected(Some(3)), (3, RECOVERING));
 }
@@ -412,7 +413,7 @@ fn who_stops_in_order_goes_once_others_know() {
     all.propose(&[1, 2, 3]).unwrap();
     assert_eq!(all.now().0, 2);
     let elect = ElectLeadersRequest::default();
-    assert_eq!(all.0.elect_leaders(&elect).replica_election_results.len(), 1);
+    assert_eq!(decide(&mut all.0, &elect).replica_election_results.len(), 1);
     assert_eq!(all.now().0, 1, "the first replica leads again");
 }
 
@@ -523,10 +524,7 @@ fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
     let configs = vec![IncrementalConfig { name, config_operation: 0, value }];
     let resource_name = "t".to_owned();
     let resources = vec![IncrementalConfigsResource { resource_type: 2, resource_name, configs }];
-    all.0.incremental_alter_configs(&IncrementalAlterConfigsRequest {
-        resources,
-        ..Default::default()
-    });
+    decide(&mut all.0, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
     assert_eq!(all.now().0, 2);
 }
 
@@ -538,10 +536,7 @@ fn what_is_set_on_brokers_can_be_read_again() {
         let configs = vec![IncrementalConfig { name, config_operation, value }];
         let resources =
             vec![IncrementalConfigsResource { resource_type: 4, configs, ..Default::default() }];
-        all.0.incremental_alter_configs(&IncrementalAlterConfigsRequest {
-            resources,
-            validate_only: false,
-        });
+        decide(&mut all.0, &IncrementalAlterConfigsRequest { resources, validate_only: false });
     }
     for record in all.0.take_written() {
         wire::metadata_records::MetadataRecord::decode(&record.encode_for_brokers()).unwrap();
@@ -618,4 +613,29 @@ fn leadership_goes_back_to_the_first_replica_once_it_is_in_sync() {
     assert_eq!(all.propose(&[1, 2, 3]), Ok(()));
     pass_five_minutes(&mut all);
     assert_eq!(all.now().0, 1);
+}
+
+fn decide<R: ControllerRequest>(controller: &mut Controller, request: &R) -> R::Response {
+    model::at_once(request.decide(controller, &QuorumView::default(), &mut async || ()))
+}
+
+#[test]
+fn a_standalone_broker_limits_partitions_and_deletion_frees_names_and_partitions() {
+    use ErrorCode::{InvalidTopicException, None, PolicyViolation, TopicAlreadyExists};
+    let controller = &mut Controller::standalone(State::default(), 1, Defaults::offline(), 1);
+    let create = |controller: &mut Controller, name: &str, count| {
+        let topic = CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: Some(count),
+            ..Default::default()
+        };
+        controller.create_own_topic(&topic).map_or_else(|(error, _)| error, |()| None)
+    };
+    controller.state.partition_count = model::limits::PARTITIONS_MAX - 3;
+    let results = [("a.b", 2), ("a_b", 1), ("a.b", 1), ("c", 2), ("d", 1)]
+        .map(|(name, count)| create(controller, name, count));
+    assert_eq!(results, [None, InvalidTopicException, TopicAlreadyExists, PolicyViolation, None]);
+    let topic_names = vec!["a.b".to_owned()];
+    decide(controller, &DeleteTopicsRequest { topic_names, ..Default::default() });
+    assert_eq!(create(controller, "a_b", 2), None);
 }

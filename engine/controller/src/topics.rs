@@ -1,10 +1,10 @@
-//! Topics that are made, grow and go.
+//! Decides CreateTopics, DeleteTopics and CreatePartitions.
 
 use crate::controller::Controller;
 use crate::partition_change::Change;
 use crate::state::{NOBODY, Topic};
 use metadata::alterations::RESOURCE_TOPIC;
-use metadata::changes::{Refusal, check_likeness, exists};
+use metadata::changes::{Refusal, add_partitions};
 use metadata::effective_config::SettingValues;
 use metadata::new_topics;
 use metadata::topic_settings::is_internal;
@@ -28,27 +28,59 @@ fn invalid<T>(why: &str) -> Result<T, Refusal> {
     Err((ErrorCode::InvalidRequest, why.to_owned()))
 }
 
-/// What comes more than once.
-pub(crate) fn repeated<K: Ord + Copy>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
-    let mut seen = BTreeSet::new();
-    keys.filter(|key| !seen.insert(*key)).collect()
+/// The keys that occur more than once.
+pub(crate) async fn repeated<K: Ord>(
+    keys: impl Iterator<Item = K>,
+    rest: &mut impl AsyncFnMut(),
+) -> BTreeSet<K> {
+    let (mut seen, mut repeated) = (BTreeSet::new(), BTreeSet::new());
+    for key in keys {
+        repeated.extend(seen.replace(key));
+        rest().await;
+    }
+    repeated
 }
 
-/// A topic as it is to be.
+/// A topic that has passed validation.
 struct New {
-    /// Of each partition the brokers.
+    /// The replicas of each partition.
     replicas: Vec<Vec<i32>>,
     settings: SettingValues,
 }
 
 impl Controller {
-    /// Makes topics.
-    pub fn create_topics(&mut self, asked: &CreateTopicsRequest) -> CreateTopicsResponse {
-        let twice = repeated(asked.topics.iter().map(|topic| &topic.name));
+    /// Creates a topic that a standalone broker needs itself, which may be an internal topic.
+    ///
+    /// # Errors
+    /// The topic is invalid, or it exists.
+    pub fn create_own_topic(&mut self, topic: &CreatableTopic) -> Result<(), Refusal> {
+        // The limit per request does not apply, because num.partitions may exceed it.
+        let new = self.check_new(topic, &mut -i64::from(PARTITIONS_PER_TOPIC_MAX))?;
+        self.make(&topic.name, new);
+        Ok(())
+    }
+
+    /// Creates topics.
+    pub async fn create_topics(
+        &mut self,
+        asked: &CreateTopicsRequest,
+        rest: &mut impl AsyncFnMut(),
+    ) -> CreateTopicsResponse {
+        let twice = repeated(asked.topics.iter().map(|topic| &topic.name), rest).await;
         let (mut told, mut partitions, mut topics) = (BTreeSet::new(), 0, Vec::new());
         for topic in asked.topics.iter().filter(|topic| told.insert(&topic.name)) {
+            rest().await;
             let checked = match twice.contains(&topic.name) {
                 true => invalid(TWICE),
+                // In a cluster, brokers create the internal topics with this same request.
+                false
+                    if self.is_standalone
+                        && is_internal(&topic.name)
+                        && !self.state.names.contains_key(&topic.name) =>
+                {
+                    let why = "the broker creates an internal topic when it is first used";
+                    Err((ErrorCode::InvalidTopicException, why.to_owned()))
+                }
                 false => self.check_new(topic, &mut partitions),
             };
             let mut result =
@@ -78,15 +110,23 @@ impl Controller {
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
         }
         if self.state.names.contains_key(&topic.name) {
-            return Err(exists(&topic.name));
+            return Err((
+                ErrorCode::TopicAlreadyExists,
+                format!("topic {} exists already", topic.name),
+            ));
         }
-        check_likeness(self.state.names.keys().map(String::as_str), &topic.name)?;
+        if let Some(Topic { name, .. }) = self.state.colliding_topic(&topic.name) {
+            let why = format!(
+                "the name collides with topic {name}, because metrics treat '.' and '_' alike"
+            );
+            return Err((ErrorCode::InvalidTopicException, why));
+        }
         let settings = new_topics::settings_of(&topic.configs, &self.on_brokers())?;
         let replicas = match &topic.assignments[..] {
             [] => {
                 let factor = topic.replication_factor.unwrap_or(self.defaults.replication_factor);
                 let Some(copies) = usize::try_from(factor).ok().filter(|copies| *copies > 0) else {
-                    let why = format!("replication factor {factor} asked for: 1 is the lowest");
+                    let why = format!("replication factor {factor} is invalid; the minimum is 1");
                     return Err((ErrorCode::InvalidReplicationFactor, why));
                 };
                 let count = topic.num_partitions.unwrap_or(self.defaults.partitions);
@@ -95,12 +135,12 @@ impl Controller {
                     return Err((ErrorCode::InvalidPartitions, why));
                 }
                 // Before so many are placed.
-                count_more(partitions, count as usize)?;
-                self.place(count, copies)?
+                self.count_more(partitions, count as usize)?;
+                self.place(count, self.clamped(copies))?
             }
             assigned => {
                 let replicas = self.assigned(topic, assigned)?;
-                count_more(partitions, replicas.len())?;
+                self.count_more(partitions, replicas.len())?;
                 replicas
             }
         };
@@ -114,14 +154,14 @@ impl Controller {
     ) -> Result<Vec<Vec<i32>>, Refusal> {
         if topic.num_partitions.is_some() || topic.replication_factor.is_some() {
             return invalid(
-                "beside assignments, the number of partitions and the replication factor are to be -1",
+                "with a replica assignment, the partition count and the replication factor must be -1",
             );
         }
         let mut assigned: Vec<&CreatableReplicaAssignment> = assigned.iter().collect();
         assigned.sort_by_key(|one| one.partition_index);
         let mut in_order = assigned.iter().enumerate();
         if !in_order.all(|(at, one)| usize::try_from(one.partition_index) == Ok(at)) {
-            let why = "partitions from 0 on are expected, each once".to_owned();
+            let why = "the assignment must name each partition once, starting at 0".to_owned();
             return Err((ErrorCode::InvalidReplicaAssignment, why));
         }
         let replicas: Vec<Vec<i32>> = assigned.iter().map(|one| one.broker_ids.clone()).collect();
@@ -135,10 +175,10 @@ impl Controller {
             self.check_placed(replicas)?;
             let invalid = |why: &str| Err((ErrorCode::InvalidReplicaAssignment, why.to_owned()));
             if replicas.len() != copies {
-                return invalid("all partitions of a topic have as many replicas");
+                return invalid("all partitions of a topic must have the same number of replicas");
             }
             if !replicas.iter().any(|id| self.is_active(*id)) {
-                return invalid("none of a partition's brokers is there now");
+                return invalid("every replica of a partition is on a fenced broker");
             }
         }
         Ok(())
@@ -189,7 +229,7 @@ impl Controller {
         let unknown = |error: ErrorCode| (error, error.meaning().to_owned());
         let (error, id) = match (&asked.name, asked.topic_id) {
             (Some(_), id) if id != TopicId::ZERO => {
-                return invalid("a topic has a name and an id: one of them is expected");
+                return invalid("specify a topic by its name or its id, not both");
             }
             (None, TopicId::ZERO) => return invalid("a topic has neither a name nor an id"),
             (Some(name), _) => {
@@ -202,7 +242,11 @@ impl Controller {
     }
 
     /// Deletes topics.
-    pub fn delete_topics(&mut self, asked: &DeleteTopicsRequest) -> DeleteTopicsResponse {
+    pub async fn delete_topics(
+        &mut self,
+        asked: &DeleteTopicsRequest,
+        rest: &mut impl AsyncFnMut(),
+    ) -> DeleteTopicsResponse {
         let named =
             |name: &String| DeleteTopicState { name: Some(name.clone()), topic_id: TopicId::ZERO };
         let all: Vec<DeleteTopicState> =
@@ -212,10 +256,15 @@ impl Controller {
             Ok((id, _)) => (None, id),
             Err(_) => (one.name.clone(), one.topic_id),
         };
-        let keys: Vec<_> = all.iter().map(key).collect();
-        let twice = repeated(keys.iter());
+        let mut keys = Vec::new();
+        for one in &all {
+            keys.push(key(one));
+            rest().await;
+        }
+        let twice = repeated(keys.iter(), rest).await;
         let (mut responses, mut told) = (Vec::new(), BTreeSet::new());
         for (one, key) in all.iter().zip(&keys).filter(|(_, key)| told.insert(*key)) {
+            rest().await;
             let found = self.find(one).map(|(id, topic)| (id, topic.name.clone()));
             let mut result = DeletableTopicResult {
                 name: one.name.clone(),
@@ -226,7 +275,7 @@ impl Controller {
                 Ok(_) if twice.contains(key) => invalid(TWICE),
                 Err(_) if twice.contains(key) && one.name.is_some() => invalid(TWICE),
                 Ok((_, name)) if is_internal(&name) => {
-                    let why = "an internal topic holds the brokers' own records".to_owned();
+                    let why = "an internal topic cannot be deleted".to_owned();
                     Err((ErrorCode::InvalidTopicException, why))
                 }
                 Ok((topic_id, name)) => {
@@ -246,13 +295,15 @@ impl Controller {
     }
 
     /// Gives topics more partitions.
-    pub fn create_partitions(
+    pub async fn create_partitions(
         &mut self,
         asked: &CreatePartitionsRequest,
+        rest: &mut impl AsyncFnMut(),
     ) -> CreatePartitionsResponse {
-        let twice = repeated(asked.topics.iter().map(|topic| &topic.name));
+        let twice = repeated(asked.topics.iter().map(|topic| &topic.name), rest).await;
         let (mut told, mut added, mut results) = (BTreeSet::new(), 0, Vec::new());
         for topic in asked.topics.iter().filter(|topic| told.insert(&topic.name)) {
+            rest().await;
             let grown = match twice.contains(&topic.name) {
                 true => invalid(TWICE),
                 false => self.grow(topic, &mut added, asked.validate_only),
@@ -278,17 +329,17 @@ impl Controller {
         let count = topic.partitions.len() as i32;
         if asked.count <= count || asked.count > PARTITIONS_PER_TOPIC_MAX {
             let why = format!(
-                "the topic has {count} partitions; from {} to {PARTITIONS_PER_TOPIC_MAX} may be asked for",
+                "the topic has {count} partitions; the new count must be between {} and {PARTITIONS_PER_TOPIC_MAX}",
                 count + 1
             );
             return Err((ErrorCode::InvalidPartitions, why));
         }
         if is_internal(&asked.name) {
-            let why = "which partition a group lives in follows from their number: it is fixed";
+            let why = "the partition count of an internal topic is fixed, because it determines the coordinators";
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
         }
         let (more, copies) = (asked.count - count, topic.partitions[&0].replicas.len());
-        count_more(added, more as usize)?;
+        self.count_more(added, more as usize)?;
         let replicas = match &asked.assignments {
             None => self.place(more, copies)?,
             Some(assigned) if assigned.len() == more as usize => {
@@ -297,7 +348,7 @@ impl Controller {
                 replicas
             }
             Some(_) => {
-                let why = format!("the replicas of {more} new partitions are expected");
+                let why = format!("the assignment must list the replicas of {more} new partitions");
                 return Err((ErrorCode::InvalidReplicaAssignment, why));
             }
         };
@@ -322,14 +373,26 @@ impl Controller {
             (has_eligible(one) || one.leader < 0).then(Change::default)
         });
     }
-}
 
-/// Counts the partitions that a request makes.
-fn count_more(partitions: &mut i64, more: usize) -> Result<(), Refusal> {
-    *partitions += more as i64;
-    if *partitions <= PARTITIONS_PER_REQUEST_MAX {
-        return Ok(());
+    /// Applies `weir.clamp.replication.factor`.
+    fn clamped(&self, factor: usize) -> usize {
+        match self.defaults.on_broker.get("weir.clamp.replication.factor") {
+            Some(clamps) if clamps == "true" => factor.min(self.state.brokers.len().max(1)),
+            _ => factor,
+        }
     }
-    let why = format!("at most {PARTITIONS_PER_REQUEST_MAX} partitions are made in a request");
-    Err((ErrorCode::PolicyViolation, why))
+
+    /// Counts new partitions against the limits of one request and of a standalone broker.
+    fn count_more(&self, partitions: &mut i64, more: usize) -> Result<(), Refusal> {
+        *partitions += more as i64;
+        if *partitions > PARTITIONS_PER_REQUEST_MAX {
+            let why =
+                format!("one request can create at most {PARTITIONS_PER_REQUEST_MAX} partitions");
+            return Err((ErrorCode::PolicyViolation, why));
+        }
+        if self.is_standalone {
+            add_partitions(self.state.partition_count, more)?;
+        }
+        Ok(())
+    }
 }

@@ -15,6 +15,10 @@ pub const RESOURCE_TOPIC: i8 = 2;
 pub const RESOURCE_BROKER: i8 = 4;
 /// For groups.
 pub const RESOURCE_GROUP: i8 = 32;
+/// The resource type of a broker's loggers.
+pub const RESOURCE_BROKER_LOGGER: i8 = 8;
+/// The resource type of client metrics subscriptions.
+pub const RESOURCE_CLIENT_METRICS: i8 = 16;
 
 /// The change that gives a setting a value.
 pub const SET: i8 = 0;

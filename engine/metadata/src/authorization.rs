@@ -20,6 +20,9 @@ use wire::messages::{
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
+/// The message of the error SECURITY_DISABLED.
+pub const NO_AUTHORIZER: &str = "no authorizer is configured; set authorizer.class.name";
+
 /// A principal's permissions, with the lookup of topic names that ACL checks need.
 pub struct Permits<'p> {
     /// Whether somebody may do something with a thing.

@@ -24,3 +24,7 @@ pub const CONSUMER_GROUPS: &str = "group.version";
 pub const SHARE_GROUPS: &str = "share.version";
 /// Streams groups are (KIP-1071).
 pub const STREAMS_GROUPS: &str = "streams.version";
+
+/// The fixed feature levels of a standalone broker.
+pub const STANDALONE_LEVELS: [(&str, i16); 4] =
+    [(CONSUMER_GROUPS, 1), (SHARE_GROUPS, 2), (STREAMS_GROUPS, 1), ("transaction.version", 2)];

@@ -2,6 +2,7 @@
 
 pub use crate::assignment::{BrokerImage, NOBODY, PartitionImage};
 use crate::cluster::Cluster;
+use crate::standalone::StoredRecords;
 
 use crate::effective_config::{
     CompactionRules, EffectiveConfig, Flushing, SettingValues, WriteRules,
@@ -172,7 +173,7 @@ pub struct MetadataImage {
     pub on_all_brokers: SettingValues,
     /// Who may log in, and do what.
     pub secured: Arc<SecurityMetadata>,
-    /// What is set on this broker, by the cluster, too; only of a cluster.
+    /// What is set on this broker, by the cluster, too.
     on_broker: SettingValues,
 }
 
@@ -196,7 +197,7 @@ impl MetadataImage {
     /// What holds for topics that do not say otherwise, where this broker's own settings are `set`.
     #[must_use]
     pub fn on_broker<'a>(&'a self, set: &'a SettingValues) -> &'a SettingValues {
-        if self.brokers.is_empty() { set } else { &self.on_broker }
+        if self.dynamic.is_empty() { set } else { &self.on_broker }
     }
 
     /// The replicas that cannot be reached: their broker is away, or has lost them.
@@ -266,19 +267,44 @@ impl MetadataImage {
     pub fn new(
         topics: &[Topic],
         groups: &BTreeMap<String, SettingValues>,
-        secured: Arc<SecurityMetadata>,
+        stored: &StoredRecords,
         on_broker: &SettingValues,
         node: OneNode,
         before: &Self,
     ) -> Arc<Self> {
-        let mut image = Self { groups: groups.clone(), secured, ..Self::default() };
+        let on_all_brokers = stored.on_brokers.get("").cloned().unwrap_or_default();
+        let own = stored.on_brokers.get(&node.id.to_string());
+        let (dynamic, on_broker) = broker_config(on_broker, &on_all_brokers, own);
+        let (groups, secured) = (groups.clone(), Arc::clone(&stored.security));
+        let mut image = Self { groups, dynamic, on_all_brokers, secured, ..Self::default() };
+        let has_same_defaults = before.on_broker == on_broker;
         for Topic { id, name, partitions, settings } in topics {
-            let is_same = |known: &TopicImage| known.count() == *partitions;
-            image.put(*id, name, settings, on_broker, before, is_same, || {
+            let is_same = |known: &TopicImage| has_same_defaults && known.count() == *partitions;
+            image.put(*id, name, settings, &on_broker, before, is_same, || {
                 node.partitions(*partitions)
             });
         }
+        image.on_broker = on_broker;
         Arc::new(image)
+    }
+
+    /// Builds the image of a new topic of a standalone broker.
+    #[must_use]
+    pub fn new_topic(&self, topic: &Topic, node: OneNode) -> Arc<TopicImage> {
+        let partitions = node.partitions(topic.partitions);
+        Arc::new(TopicImage::new(
+            topic.id,
+            &topic.name,
+            &topic.settings,
+            &self.on_broker,
+            partitions,
+        ))
+    }
+
+    /// Adds a topic to an image that is not shared yet.
+    pub fn insert(&mut self, topic: Arc<TopicImage>) {
+        self.by_name.insert(topic.name.clone(), Arc::clone(&topic));
+        self.by_id.insert(topic.id, topic);
     }
 
     /// What a member of a cluster has, as long as its controllers have said nothing: nobody leads.
@@ -340,26 +366,9 @@ impl MetadataImage {
         before: &Self,
     ) -> (Arc<Self>, Vec<String>) {
         let mut unknown = Vec::new();
-        let mut on_broker = on_broker.clone();
         let own = cluster.on_brokers.get(&me.to_string());
-        let of = |is_own| {
-            move |(name, value): (&String, &String)| {
-                (name.clone(), DynamicValue { value: value.clone(), is_own })
-            }
-        };
-        // What is set on one counts more than what is set on all.
-        let dynamic: BTreeMap<String, DynamicValue> = cluster
-            .on_cluster
-            .iter()
-            .map(of(false))
-            .chain(own.into_iter().flatten().map(of(true)))
-            .collect();
-        // Of what is set on brokers only that counts which means something for topics.
-        let checked = |(name, set): (&String, &DynamicValue)| {
-            let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name))?;
-            Some((name.clone(), topic_settings::nearest(of_topics.name, &set.value).0?))
-        };
-        on_broker.extend(dynamic.iter().filter_map(checked));
+        let (dynamic, on_broker) = broker_config(on_broker, &cluster.on_cluster, own);
+        let has_same_defaults = before.on_broker == on_broker;
         // Other controllers keep a value as it was written.
         let mut groups = cluster.on_groups.clone();
         for (group, set) in &mut groups {
@@ -394,8 +403,9 @@ impl MetadataImage {
                     topic.name
                 ));
             }
-            let is_same =
-                |known: &TopicImage| known.partitions.iter().eq(topic.partitions.values());
+            let is_same = |known: &TopicImage| {
+                has_same_defaults && known.partitions.iter().eq(topic.partitions.values())
+            };
             let partitions = || topic.partitions.values().cloned().collect();
             image.put(*id, &topic.name, &settings, &on_broker, before, is_same, partitions);
         }
@@ -418,14 +428,36 @@ impl MetadataImage {
             .by_id
             .get(&id)
             .filter(|known| known.name == *name && known.settings == *settings && is_same(known));
-        let topic =
-            match known.filter(|_| before.on_broker == *on_broker || self.brokers.is_empty()) {
-                Some(same) => Arc::clone(same),
-                None => Arc::new(TopicImage::new(id, name, settings, on_broker, partitions())),
-            };
-        self.by_name.insert(name.clone(), Arc::clone(&topic));
-        self.by_id.insert(id, topic);
+        let topic = match known {
+            Some(same) => Arc::clone(same),
+            None => Arc::new(TopicImage::new(id, name, settings, on_broker, partitions())),
+        };
+        self.insert(topic);
     }
+}
+
+/// The dynamic values of one broker, and its configuration with the dynamic topic defaults applied.
+fn broker_config(
+    configured: &SettingValues,
+    on_all: &SettingValues,
+    own: Option<&SettingValues>,
+) -> (BTreeMap<String, DynamicValue>, SettingValues) {
+    let mut on_broker = configured.clone();
+    let of = |is_own| {
+        move |(name, value): (&String, &String)| {
+            (name.clone(), DynamicValue { value: value.clone(), is_own })
+        }
+    };
+    // What is set on one counts more than what is set on all.
+    let dynamic: BTreeMap<String, DynamicValue> =
+        on_all.iter().map(of(false)).chain(own.into_iter().flatten().map(of(true))).collect();
+    // Of what is set on brokers only that counts which means something for topics.
+    let checked = |(name, set): (&String, &DynamicValue)| {
+        let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name))?;
+        Some((name.clone(), topic_settings::nearest(of_topics.name, &set.value).0?))
+    };
+    on_broker.extend(dynamic.iter().filter_map(checked));
+    (dynamic, on_broker)
 }
 
 #[cfg(test)]
@@ -448,7 +480,7 @@ mod tests {
         let mut topics: Vec<Topic> = (0..4).map(|number| topic(number, 2, &[])).collect();
         let new = |topics: &[Topic], before: &MetadataImage| {
             let (groups, unset) = (BTreeMap::new(), BTreeMap::new());
-            MetadataImage::new(topics, &groups, Arc::default(), &unset, node, before)
+            MetadataImage::new(topics, &groups, &StoredRecords::default(), &unset, node, before)
         };
         let before = new(&topics, &MetadataImage::default());
         topics[1] = topic(1, 5, &[]);

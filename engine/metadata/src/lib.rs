@@ -19,6 +19,7 @@ pub mod new_topics;
 pub mod quotas;
 pub mod security;
 pub mod security_changes;
+pub mod standalone;
 pub mod throttled;
 pub mod topic_settings;
 pub mod transactions;

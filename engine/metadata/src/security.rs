@@ -69,19 +69,6 @@ impl SecurityMetadata {
         removed.chain(changed.map(|(name, hash, one)| user_record(name, hash, one))).collect()
     }
 
-    /// What these records say, as they are stored.
-    ///
-    /// # Errors
-    /// They cannot be read, or as `apply`.
-    pub fn read(records: &[Vec<u8>]) -> Result<Self, String> {
-        let mut secured = Self::default();
-        for record in records {
-            let record = MetadataRecord::decode(record).map_err(|error| error.to_string())?;
-            secured.apply(&record)?;
-        }
-        Ok(secured)
-    }
-
     /// Takes in a record that is about this; others change nothing.
     ///
     /// # Errors

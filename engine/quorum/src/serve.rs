@@ -4,13 +4,14 @@ use crate::bootstrap;
 use crate::connections::InboundConnection;
 use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
-use crate::requests::{decide, decide_for, is_of_clients};
+use crate::requests::{Incoming, decide, is_of_clients};
 use crate::voter_changes;
 use crate::voter_registration;
 use crate::voters::key;
 use crate::{describe, disk, opening, peers};
 use auth::acl::Operation;
 use auth::{ANONYMOUS, Identity};
+use controller::requests::dispatch;
 use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
@@ -344,12 +345,6 @@ async fn decide_any(
     body: Reader<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), WireError> {
-    macro_rules! decide {
-        ($request:ident) => {{
-            let asked: $request = read(body, version)?;
-            decide_for(node, who, asked).await.encode(out, version);
-        }};
-    }
     let may = to_cluster(key).is_none_or(|operation| is_allowed(node, who, operation));
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();
     match key {
@@ -371,28 +366,15 @@ async fn decide_any(
         ApiKey::RemoveRaftVoter => {
             voter_changes::remove(node, &read(body, version)?).await.encode(out, version);
         }
-        ApiKey::CreateAcls => decide!(CreateAclsRequest),
-        ApiKey::DeleteAcls => decide!(DeleteAclsRequest),
-        ApiKey::AlterUserScramCredentials => decide!(AlterUserScramCredentialsRequest),
-        ApiKey::BrokerRegistration => decide!(BrokerRegistrationRequest),
-        ApiKey::ControllerRegistration => decide!(ControllerRegistrationRequest),
-        ApiKey::UnregisterBroker => decide!(UnregisterBrokerRequest),
-        ApiKey::AlterPartition => decide!(AlterPartitionRequest),
-        ApiKey::AssignReplicasToDirs => decide!(AssignReplicasToDirsRequest),
-        ApiKey::AllocateProducerIds => decide!(AllocateProducerIdsRequest),
-        ApiKey::CreateTopics => decide!(CreateTopicsRequest),
         ApiKey::DeleteTopics if !node.settings.deletes_topics => {
             deletion_disabled(&read(body, version)?, version).encode(out, version);
         }
-        ApiKey::DeleteTopics => decide!(DeleteTopicsRequest),
-        ApiKey::CreatePartitions => decide!(CreatePartitionsRequest),
-        ApiKey::AlterConfigs => decide!(AlterConfigsRequest),
-        ApiKey::IncrementalAlterConfigs => decide!(IncrementalAlterConfigsRequest),
-        ApiKey::ElectLeaders => decide!(ElectLeadersRequest),
-        ApiKey::AlterPartitionReassignments => decide!(AlterPartitionReassignmentsRequest),
-        ApiKey::ListPartitionReassignments => decide!(ListPartitionReassignmentsRequest),
-        ApiKey::UpdateFeatures => decide!(UpdateFeaturesRequest),
-        other => return Err(WireError::UnknownApi(other as i16)),
+        // A heartbeat belongs to its broker's own connection, never to an envelope.
+        ApiKey::BrokerHeartbeat => return Err(WireError::UnknownApi(key as i16)),
+        _ => {
+            let served = dispatch(key, Incoming { node, who, version, body, out }).await;
+            served.ok_or(WireError::UnknownApi(key as i16))??;
+        }
     }
     Ok(())
 }

@@ -4,7 +4,8 @@
 
 use crate::network::request::{Request, RequestPrincipal};
 use auth::acl::{CLUSTER, Kind, Operation};
-use metadata::authorization::{InParts, Permits, Withheld};
+use controller::requests::ControllerRequest;
+use metadata::authorization::{Permits, Withheld};
 use metadata::image::MetadataImage;
 use metadata::security::SecurityMetadata;
 use model::{ErrorCode, TopicRef};
@@ -170,18 +171,18 @@ impl Authorizer {
     }
 
     /// For what is decided in parts.
-    pub(crate) fn withhold<R: InParts>(
+    pub(crate) fn withhold<R: ControllerRequest>(
         &self,
         image: &MetadataImage,
         asked: &mut R,
-    ) -> Option<Withheld<R::Answer>> {
+    ) -> Option<Withheld<R::Response>> {
         if !self.are_bounded() {
             return None;
         }
         let may = |operation, kind, name: &str| self.may(operation, kind, name);
         let name_of = |id| image.by_id.get(&id).map(|topic| topic.name.to_string());
         let is_there = |name: &str| image.topic(name).is_some();
-        Some(asked.withhold(&Permits { may: &may, name_of: &name_of, is_there: &is_there }))
+        asked.withhold(&Permits { may: &may, name_of: &name_of, is_there: &is_there })
     }
 
     /// What it may do to a topic, as bits by Kafka's numbers.

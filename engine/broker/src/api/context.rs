@@ -9,7 +9,7 @@ use crate::coordinators::groups::{self, partition_for_group};
 use crate::coordinators::share_coordinator;
 use crate::coordinators::state_log::{self, Here, partition_for};
 use crate::coordinators::transactions::{self, Target, TransactionLog};
-use crate::metadata::topics;
+use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, Writer};
 use crate::replication::log_dir_mover;
@@ -21,15 +21,15 @@ use crate::shard::share_sessions::{Change, Member};
 use crate::shard::verification::Verifications;
 use crate::share_groups::acquisition::{self, Ask, Given};
 use crate::share_groups::maintenance;
+use controller::requests::ControllerRequest;
 use coordinator::{
     Answer, Client, ClientVersion, EPOCH_LAST, GroupCoordinator, Now, SharePartitionKey,
     ShareState, ShareStates, Ticket, TransactionCoordinator,
 };
-use metadata::changes::{Created, NewTopic, Refusal};
+use metadata::changes::{NewTopic, Refusal};
 use metadata::effective_config::SettingValues;
 use metadata::group_settings::ShareRules;
 use metadata::image::MetadataImage;
-use metadata::security::SecurityMetadata;
 use model::{
     ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
 };
@@ -44,7 +44,6 @@ use wire::api_key::{Api, ApiKey};
 use wire::messages::{
     CreatableTopic, Message, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
-use wire::metadata_records::MetadataRecord;
 
 /// A handler's access to topic metadata and topic changes.
 #[derive(Clone, Copy)]
@@ -54,14 +53,6 @@ impl<'a> Topics<'a> {
     /// A response as bytes to send.
     pub(crate) fn respond<M: Message>(self, to: ResponseTo, message: &M) -> Outcome {
         response::respond(self.0, to, message)
-    }
-
-    /// Changes who may log in, and who may do what: see `topics::secure`.
-    pub(crate) async fn secure<T: Send + 'static>(
-        self,
-        decide: impl Fn(&SecurityMetadata) -> (Vec<MetadataRecord>, T) + Send + 'static,
-    ) -> Result<T, Refusal> {
-        topics::secure(self.0, decide).await
     }
 
     /// What whoever sent a request may do.
@@ -96,41 +87,21 @@ impl<'a> Topics<'a> {
     }
 
     /// Creates topics; one result each.
-    pub(crate) async fn create(self, new: Vec<NewTopic>) -> Vec<Result<Created, Refusal>> {
+    pub(crate) async fn create(self, new: Vec<NewTopic>) -> Vec<Result<(), Refusal>> {
         topics::create(self.0, new).await
     }
 
-    /// Has controllers elsewhere make topics; one result each.
-    pub(crate) async fn have_made(self, wanted: Vec<CreatableTopic>) -> Vec<Result<(), Refusal>> {
-        forward::make(self.0, wanted).await
-    }
-
-    /// Gives a topic more partitions.
-    pub(crate) async fn grow(self, id: TopicId, count: i32) -> Result<(), Refusal> {
-        topics::grow(self.0, id, count).await
-    }
-
-    /// Changes a topic's settings; what `change` refuses is not changed at all.
-    pub(crate) async fn alter(
+    /// Creates topics on behalf of a client. Returns those that could not be created.
+    pub(crate) async fn create_for_client(
         self,
-        id: TopicId,
-        change: impl FnOnce(&mut SettingValues) -> Result<(), Refusal> + Send + 'static,
-    ) -> Result<(), Refusal> {
-        topics::alter(self.0, id, change).await
+        wanted: Vec<CreatableTopic>,
+    ) -> Vec<(String, Refusal)> {
+        topics::create_for_client(self.0, wanted).await
     }
 
-    /// Changes what is set on a group; what `change` refuses is not changed at all.
-    pub(crate) async fn alter_group(
-        self,
-        id: &str,
-        change: impl FnOnce(&mut SettingValues) -> Result<(), Refusal> + Send + 'static,
-    ) -> Result<(), Refusal> {
-        topics::alter_group(self.0, id.to_owned(), change).await
-    }
-
-    /// Deletes a topic and its data.
-    pub(crate) async fn delete(self, id: TopicId) -> Result<(), Refusal> {
-        topics::delete(self.0, id).await
+    /// Has the controller of this standalone broker decide an authorized request.
+    pub(crate) async fn decide<R: ControllerRequest>(self, request: R) -> R::Response {
+        standalone_controller::decide(self.0, request).await
     }
 }
 

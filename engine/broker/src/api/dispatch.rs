@@ -1,7 +1,8 @@
-//! One match: API key to handler.
+//! Routes each request to the handler of its API.
 
 use crate::api::cluster_authorization;
 use crate::api::context::{Groups, Partitions, Shares, Topics, Transactions};
+use crate::api::standalone_admin;
 use crate::api::{cluster, configs, data, groups, security, shares, streams, topics, transactions};
 use crate::cluster::{forward, forward_configs};
 use crate::network::request::{Request, ResponseTo};
@@ -52,7 +53,7 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
     })
 }
 
-/// What is not the way of data: each handler is given the rooms that it asks, and says what to respond.
+/// Serves the APIs outside the hot path. Each handler gets only the contexts that it needs.
 ///
 /// Long: one match of all APIs.
 async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Outcome, WireError> {
@@ -73,50 +74,44 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
             let (version, response) = cluster::api_versions::handle(topics, request)?;
             respond(shard, ResponseTo { version, ..to }, &response)
         }
+        ApiKey::CreateTopics
+        | ApiKey::DeleteTopics
+        | ApiKey::CreatePartitions
+        | ApiKey::ElectLeaders
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::AlterConfigs
+        | ApiKey::IncrementalAlterConfigs
+        | ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::UnregisterBroker
+        | ApiKey::UpdateFeatures => {
+            Box::pin(standalone_admin::handle(topics, key, request, size)).await?
+        }
         ApiKey::Metadata => answer!(topics::metadata(topics, request, size)),
         ApiKey::ListOffsets => answer!(data::list_offsets(partitions, request)),
-        ApiKey::CreateTopics => answer!(topics::create_topics(topics, request, size)),
-        ApiKey::DeleteTopics => answer!(topics::delete_topics(topics, request, size)),
         ApiKey::DeleteRecords => answer!(data::delete_records(partitions, request)),
-        ApiKey::CreatePartitions => answer!(topics::create_partitions(topics, request)),
         ApiKey::OffsetForLeaderEpoch => answer!(data::offset_for_leader_epoch(partitions, request)),
         ApiKey::DescribeConfigs => answer!(configs::describe_configs(topics, request, size)),
         ApiKey::DescribeCluster => answer!(cluster::describe_cluster(topics, request)),
-        ApiKey::AlterConfigs => answer!(configs::alter_configs(topics, request)),
-        ApiKey::IncrementalAlterConfigs => {
-            answer!(configs::incremental_alter_configs(topics, request))
-        }
         ApiKey::DescribeLogDirs => answer!(cluster::describe_log_dirs(partitions, request, size)),
         ApiKey::AlterReplicaLogDirs => {
             answer!(cluster::alter_replica_log_dirs(partitions, request, size))
         }
-        ApiKey::ElectLeaders => answer!(topics::elect_leaders(topics, request, size)),
-        ApiKey::AlterPartitionReassignments => {
-            answer!(topics::alter_partition_reassignments(topics, request))
-        }
-        ApiKey::ListPartitionReassignments => {
-            answer!(topics::list_partition_reassignments(request))
-        }
         ApiKey::DescribeQuorum => answer!(cluster::describe_quorum(node, request, size)),
         ApiKey::AddRaftVoter => answer!(cluster::add_raft_voter(request)),
         ApiKey::RemoveRaftVoter => answer!(cluster::remove_raft_voter(request)),
-        ApiKey::UnregisterBroker => answer!(cluster::unregister_broker(node, request)),
-        ApiKey::UpdateFeatures => answer!(cluster::update_features(request, size)),
         ApiKey::ListConfigResources => answer!(configs::list_config_resources(topics, request)),
         ApiKey::DescribeAcls => answer!(security::describe_acls(topics, request, size)),
-        ApiKey::CreateAcls => answer!(security::create_acls(topics, request, size)),
-        ApiKey::DeleteAcls => answer!(security::delete_acls(topics, request, size)),
         ApiKey::DescribeClientQuotas => {
             answer!(configs::describe_client_quotas(topics, request, size))
         }
         ApiKey::AlterClientQuotas => {
-            Outcome::Close("only Apache Kafka's controllers set quotas".into())
+            Outcome::Close("only Kafka's controllers support AlterClientQuotas".into())
         }
         ApiKey::DescribeUserScramCredentials => {
             answer!(security::describe_user_scram_credentials(topics, request, size))
-        }
-        ApiKey::AlterUserScramCredentials => {
-            answer!(security::alter_user_scram_credentials(topics, request))
         }
         ApiKey::SaslHandshake => answer!(security::sasl_handshake(request)),
         ApiKey::SaslAuthenticate => answer!(security::sasl_authenticate(request)),

@@ -13,6 +13,7 @@ pub(crate) mod groups;
 pub(crate) mod mail;
 pub(crate) mod security;
 pub(crate) mod shares;
+mod standalone_admin;
 pub(crate) mod streams;
 pub(crate) mod topics;
 pub(crate) mod transactions;

@@ -7,7 +7,7 @@ use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
 use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
-use metadata::alterations::{RESOURCE_BROKER, SET, overridden_settings};
+use metadata::alterations::{RESOURCE_BROKER, SET, overridden_settings, setting_of};
 use model::ErrorCode;
 use runtime::timer;
 use std::time::Duration;
@@ -92,5 +92,24 @@ async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), String> {
     match response.responses.first().map(|result| ErrorCode::from_code(result.error_code)) {
         Some(ErrorCode::None) => Ok(()),
         error => Err(error.unwrap_or(ErrorCode::UnknownServerError).name()),
+    }
+}
+
+/// Warns about each configured value that this broker's own dynamic configuration overrides. On a
+/// standalone broker it also covers the default of all brokers, which `reconcile` does in a cluster.
+pub(crate) fn report_own(shard: &Shard) {
+    for (name, dynamic) in &shard.image().dynamic {
+        if (dynamic.is_own || !shard.node.is_member())
+            && setting_of(RESOURCE_BROKER, name).is_ok()
+            && let Some(value) =
+                shard.node.config.set.get(name).filter(|set| **set != dynamic.value)
+        {
+            let id = if dynamic.is_own { shard.node.id().to_string() } else { "\"\"".to_owned() };
+            warning!(
+                "A dynamic value overrides a configured one; to change it, run `weir config set \
+                 broker {id} {name}={value}`. dynamic_value={}",
+                dynamic.value
+            );
+        }
     }
 }

@@ -200,7 +200,7 @@ pub(crate) fn all(
         let default = synonym(setting.default, Source::Default.code());
         DescribeConfigsEntry {
             name: setting.name.to_owned(),
-            read_only: !(node.is_member() && is_dynamic(setting.name)),
+            read_only: !is_dynamic(setting.name),
             is_sensitive,
             config_source: if is_set { Source::Broker.code() } else { Source::Default.code() },
             synonyms: match synonyms {

@@ -27,6 +27,6 @@ async fn create(shard: &Rc<Shard>) -> Result<(), String> {
         let remedy = || "they are created only once; run `weir user set`".to_owned();
         return all_exist.then_some(()).ok_or_else(remedy);
     }
-    secure(shard, move |known| (known.missing_users(&users), ())).await.map_err(|(_, why)| why)?;
+    secure(shard, |known| known.missing_users(&users)).await.map_err(|(_, why)| why)?;
     notes::put(&dirs, INITIAL_USERS_CREATED, "").await.map_err(|error| error.to_string())
 }

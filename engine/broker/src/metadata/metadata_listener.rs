@@ -276,8 +276,9 @@ async fn place(shard: &Rc<Shard>, image: &Arc<MetadataImage>) -> Result<(), Stri
     };
     let on_shard = async |to, step, change: &Arc<TopicChange>| {
         let (change, image) = (Arc::clone(change), Arc::clone(image));
-        let body =
-            move |shard: Rc<Shard>| async move { shard.change_topics(step, &change, image).await };
+        let body = move |shard: Rc<Shard>| async move {
+            shard.change_topics(step, &change.new, image, false).await
+        };
         shard.call(to, body).await
     };
     let shards = shard.mailbox.shards();

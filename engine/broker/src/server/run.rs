@@ -2,6 +2,7 @@
 
 use crate::api::mail;
 use crate::cluster::member::Member;
+use crate::cluster::overridden;
 use crate::config::Config;
 use crate::config::listeners::{Endpoint, ListenerSetting};
 use crate::coordinators::migration;
@@ -275,8 +276,7 @@ async fn lead(
     for to in 0..shards {
         shard.call(to, |shard| async move { look_after(&shard) }).await;
     }
-    take_reserves(&shard).await;
-    create_initial_users(&shard).await;
+    prepare_to_serve(&shard).await;
     let acceptor = Acceptor::new(listeners);
     spawn({
         let (shard, acceptor) = (Rc::clone(&shard), Rc::clone(&acceptor));
@@ -328,6 +328,12 @@ async fn open_partitions(
     }
     lost_tail::report(shard, catalog, &recovery.left).await;
     forget_left(shard, recovery).await;
+}
+
+async fn prepare_to_serve(shard: &Rc<Shard>) {
+    take_reserves(shard).await;
+    create_initial_users(shard).await;
+    overridden::report_own(shard);
 }
 
 async fn take_reserves(shard: &Shard) {

@@ -1,6 +1,6 @@
 //! Copies the ACLs and SCRAM users of the source cluster, and reports what it cannot read.
 
-use crate::metadata::topics::{fresh_id_of_rule, secure};
+use crate::metadata::topics::{fresh_id, secure};
 use crate::observe::logging::warning;
 use crate::shadow::metadata_log::SourceLog;
 use crate::shard::shard::Shard;
@@ -65,7 +65,7 @@ impl AccessCopy {
             }
             ErrorCode::None => {
                 let wanted = acls_of(&response)?;
-                let stored = secure(shard, move |known| (acl_changes(known, &wanted), ())).await;
+                let stored = secure(shard, |known| acl_changes(known, &wanted)).await;
                 stored.map_err(|(_, why)| why)?;
                 Ok(())
             }
@@ -99,7 +99,7 @@ impl AccessCopy {
         let of = shard.node.config.shadow.as_ref().expect("only a shadow copies");
         if !of.controllers.is_empty() {
             let wanted = self.log.read(of, cluster_id).await.map_err(failed)?;
-            let stored = secure(shard, move |known| (known.user_changes(&wanted), ())).await;
+            let stored = secure(shard, |known| known.user_changes(&wanted)).await;
             return stored.map_err(|(_, why)| failed(why));
         }
         let request = DescribeUserScramCredentialsRequest { users: None };
@@ -140,7 +140,7 @@ fn acl_changes(known: &SecurityMetadata, wanted: &BTreeSet<Acl>) -> Vec<Metadata
         MetadataRecord::RemoveAccessControlEntryRecord(RemoveAccessControlEntryRecord { id })
     });
     let added = wanted.iter().filter(|acl| !known.acls.has(acl)).map(|acl| {
-        let mut id = fresh_id_of_rule();
+        let mut id = fresh_id();
         id.0[..COPIED.len()].copy_from_slice(COPIED);
         acl_record(id, acl)
     });

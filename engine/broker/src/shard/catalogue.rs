@@ -1,6 +1,8 @@
-//! The stored catalogue of topics, on the one shard that changes it. One change at a time.
+//! The catalog of a running broker, on shard 0, and what is cached between its changes.
 
-use metadata::security::SecurityMetadata;
+use controller::Controller;
+use metadata::image::{MetadataImage, TopicImage};
+use metadata::standalone::StoredRecords;
 use runtime::clock::Nanos;
 use runtime::turns::Turns;
 use std::cell::{Cell, RefCell};
@@ -8,14 +10,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use storage::directory::topic_changes::CatalogStore;
 
-/// The catalogue, and whose turn it is to change it.
+/// The catalog and its caches. Only the holder of a turn may change them.
 pub(crate) struct Catalogue {
     pub(crate) store: CatalogStore,
     pub(crate) turns: Rc<Turns<()>>,
-    /// Failures are told again from then on.
+    /// The time from which the next storage failure is logged.
     pub(crate) quiet_until: Cell<Nanos>,
-    /// Who may do what, beside the records that say it: most changes leave them as they are.
-    secured: RefCell<(Arc<Vec<Vec<u8>>>, Arc<SecurityMetadata>)>,
+    /// The controller of a standalone broker, while its state equals the catalog.
+    pub(crate) controller: Cell<Option<Controller>>,
+    /// The image before the last append, and the topics that it lacks. The shards have released it,
+    /// so the next append can update it instead of copying the current image.
+    pub(crate) previous_image: Cell<Option<(Arc<MetadataImage>, Vec<Arc<TopicImage>>)>>,
+    /// The catalog's records with their decoded form. Most changes leave them as they are.
+    decoded: RefCell<(Arc<Vec<Vec<u8>>>, StoredRecords)>,
 }
 
 impl Catalogue {
@@ -24,18 +31,19 @@ impl Catalogue {
             store,
             turns: Rc::default(),
             quiet_until: Cell::default(),
-            secured: RefCell::default(),
+            controller: Cell::default(),
+            previous_image: Cell::default(),
+            decoded: RefCell::default(),
         }
     }
 
-    /// What the catalogue's records say of who may do what.
-    pub(crate) fn secured(&self, records: &Arc<Vec<Vec<u8>>>) -> Arc<SecurityMetadata> {
-        let mut known = self.secured.borrow_mut();
-        if !Arc::ptr_eq(&known.0, records) {
-            let read = SecurityMetadata::read(records)
-                .expect("the start has read them, or this program made them");
-            *known = (Arc::clone(records), Arc::new(read));
+    pub(crate) fn decoded(&self, records: &Arc<Vec<Vec<u8>>>) -> StoredRecords {
+        let mut cached = self.decoded.borrow_mut();
+        if !Arc::ptr_eq(&cached.0, records) {
+            let decoded = StoredRecords::decode(records)
+                .expect("startup has decoded them, or this process encoded them");
+            *cached = (Arc::clone(records), decoded);
         }
-        Arc::clone(&known.1)
+        cached.1.clone()
     }
 }

@@ -15,6 +15,7 @@ use crate::partitions::hosted_partition::Role;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
 use metadata::security::SecurityMetadata;
+use metadata::standalone::StoredRecords;
 use model::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::left_memory::Run;
@@ -202,9 +203,9 @@ impl Node {
             return Ok(image);
         }
         let (none, set) = (MetadataImage::default(), &self.config.set);
-        let secured = Arc::new(SecurityMetadata::read(&catalog.secured)?);
-        self.check_enforces(&secured)?;
+        let stored = StoredRecords::decode(&catalog.secured)?;
+        self.check_enforces(&stored.security)?;
         let Catalog { topics, groups, .. } = catalog;
-        Ok(MetadataImage::new(topics, groups, secured, set, self.alone(), &none))
+        Ok(MetadataImage::new(topics, groups, &stored, set, self.alone(), &none))
     }
 }

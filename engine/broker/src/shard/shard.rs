@@ -43,14 +43,14 @@ use runtime::turns::Turns;
 use rustc_hash::FxHashMap;
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{LogManagerConfig, Opened, Refusal};
-use storage::directory::topic_changes::{CatalogStore, TopicChange, TopicStep};
+use storage::directory::topic_changes::{CatalogStore, TopicStep};
 use storage::{Log, LogDir, LogManager, Recovered, StorageError};
 use wire::produce::ProduceResult;
 
@@ -477,7 +477,9 @@ impl Shard {
     /// Tells coordinators if topics came, went or grew, though none of their partitions may be here.
     fn tell_of_topics(self: &Rc<Self>, before: &MetadataImage) {
         let (now, size) = (self.image(), |topic: &Arc<TopicImage>| (topic.id, topic.count()));
-        if now.by_id.values().map(size).ne(before.by_id.values().map(size)) {
+        if now.by_id.len() != before.by_id.len()
+            || now.by_id.values().map(size).ne(before.by_id.values().map(size))
+        {
             let followers: Vec<_> = self.followers.borrow().values().cloned().collect();
             followers.into_iter().for_each(|follower| follower.on_topics(self));
         }
@@ -528,13 +530,14 @@ impl Shard {
     pub(crate) async fn change_topics(
         self: &Rc<Self>,
         step: TopicStep,
-        change: &TopicChange,
+        new: &BTreeSet<TopicPartition>,
         image: Arc<MetadataImage>,
+        only_adds_topics: bool,
     ) -> Result<(), StorageError> {
         let is_here = |id: &TopicPartition| {
             image.by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, *id))
         };
-        let new: Vec<TopicPartition> = change.new.iter().copied().filter(is_here).collect();
+        let new: Vec<TopicPartition> = new.iter().copied().filter(is_here).collect();
         match step {
             TopicStep::Make => {
                 let before = self.image();
@@ -545,7 +548,7 @@ impl Shard {
                 self.logs.unmake(&new);
                 Ok(())
             }
-            TopicStep::Adopt => self.adopt(image, &new).await,
+            TopicStep::Adopt => self.adopt(image, &new, only_adds_topics).await,
         }
     }
 
@@ -555,6 +558,7 @@ impl Shard {
         self: &Rc<Self>,
         image: Arc<MetadataImage>,
         new: &[TopicPartition],
+        only_adds_topics: bool,
     ) -> Result<(), StorageError> {
         let mut result = Ok(());
         let mut slice = Slice::begin();
@@ -565,6 +569,11 @@ impl Shard {
                 Err(error) => result = Err(error),
             }
             slice.rest().await;
+        }
+        if only_adds_topics {
+            self.parked_fetches.forget_all();
+            self.tell_of_topics(&self.image.replace(image));
+            return result;
         }
         self.set_settings(&image);
         let is_gone = |id: TopicPartition| {

@@ -10,6 +10,7 @@ import socket
 import struct
 import subprocess
 import time
+from http.client import HTTPConnection
 
 from confluent_kafka.admin import NewTopic
 from deployment import FILES, JAVA, KAFKA_LIBS, Deployment, consume, error_of, fixture, produce
@@ -18,6 +19,7 @@ from planted_secrets import planted_secrets
 from runner import main
 
 SCRAM = "SCRAM-SHA-512"
+WRITTEN = "weir_io_written_bytes"
 DENIED = "TOPIC_AUTHORIZATION_FAILED"
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
 
@@ -172,6 +174,49 @@ def standalone_directory(d):
     assert is_served(connect(d.ports[9093]))
 
 
+def dynamic_configuration_in_both_modes(d):
+    """The dynamic value survives a kill, the loss of a disk, and the conversion into a cluster."""
+    client, text = d.client(9092), fixture("stock") + "weir.clamp.replication.factor=true\n"
+    dirs = ["--log.dirs", d.localize("/secrets/a,/secrets/b")]
+    node = d.start(text + "weir.standalone=true", *dirs)
+    assert produce(client, "old", b"x" * 2000) is None
+    d.weir(client, "config", "set", "broker", "", "message.max.bytes=1000")
+    assert produce(client, "old", b"x" * 2000) == "MSG_SIZE_TOO_LARGE"
+    d.weir(client, "topic", "delete", "old")
+    node.kill()
+    shutil.rmtree(d.site.top / "a")
+    for topic, more in [("standalone", "weir.standalone=true"), ("cluster", "")]:
+        d.start(text + more, *dirs, "--message.max.bytes", "5000")
+        assert error_of(d.admin(client).create_topics([NewTopic(topic, 1, 3)])) is None
+        assert produce(client, topic, b"x" * 2000) == "MSG_SIZE_TOO_LARGE"
+        assert produce(client, topic, b"x") is None
+        until("the override is reported", lambda: "weir config set broker" in node.output())
+        node.kill()
+
+
+def many_topics(d):
+    """A topic costs no more bytes when there are many, and each one survives a kill."""
+    node = d.start("listeners=PLAINTEXT://127.0.0.1:9092\nweir.metrics.listen=127.0.0.1:9094")
+    client, names = d.client(9092), [f"topic-{n}" for n in range(300)]
+    admin, totals = d.admin(client), []
+    for number, name in enumerate(names):
+        if number % 50 == 0:
+            page = HTTPConnection("127.0.0.1", d.ports[9094])
+            page.request("GET", "/metrics")
+            lines = page.getresponse().read().decode().splitlines()
+            totals.append(sum(float(x.split()[1]) for x in lines if x.startswith(WRITTEN)))
+        assert error_of(admin.create_topics([NewTopic(name, 1, 1)])) is None
+        if number == 280:
+            assert error_of(admin.delete_topics(["topic-0"])) is None
+    assert 0 < totals[5] - totals[4] < 1.2 * (totals[3] - totals[2]), totals
+    assert set(admin.list_topics().topics) == set(names[1:])
+    assert produce(client, names[-1], b"kept") is None
+    node.kill()
+    node.start().ready()
+    assert set(d.admin(client).list_topics().topics) == set(names[1:])
+    assert consume(client, names[-1]) == b"kept"
+
+
 def scram_only_cluster(d):
     """Every listener uses SCRAM, and the sessions between the nodes expire every two seconds."""
     module = "org.apache.kafka.common.security.scram.ScramLoginModule required"
@@ -248,6 +293,8 @@ def settings(_site):
 BOTH = [stock, confluent, bitnami, strimzi, restrictions, shadow]
 ONLY_WEIR = [
     standalone_directory,
+    dynamic_configuration_in_both_modes,
+    many_topics,
     scram_only_cluster,
     controller_without_authorizer,
     large_batch_and_unclean_election,

@@ -207,9 +207,7 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
     }
     // kafka-reassign-partitions takes back what it may have set.
     assert_eq!(change(4, "1", &[("leader.replication.throttled.rate", delete, None)]), 0);
-    // Only controllers can change what holds for a broker.
-    let is_changed = change(4, "1", &[("log.retention.ms", set, Some("1"))]) == 0;
-    assert_eq!(is_changed, crate::common::is_cluster_of_one());
+    assert_eq!(change(4, "1", &[("log.retention.ms", set, Some("1"))]), 0);
     let describe = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: 2,
@@ -427,7 +425,8 @@ fn the_broker_tells_its_settings_with_their_types_and_addresses() {
         ("advertised.listeners", 7, &address),
     ] {
         assert_eq!((of(name).config_type, of(name).value.as_deref()), (config_type, Some(value)));
-        assert!(of(name).read_only, "{name}");
+        let is_dynamic = metadata::alterations::setting_of(4, name).is_ok();
+        assert_eq!(of(name).read_only, !is_dynamic, "{name}");
     }
     let synonyms = &of("num.partitions").synonyms;
     assert_eq!((synonyms[0].source, synonyms[0].value.as_deref()), (4, Some("3")));

@@ -7,7 +7,7 @@ use wire::WireError;
 use wire::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 /// What a node says that has no controllers.
-pub(super) const ALONE: &str = "this broker decides alone, without controllers: see process.roles";
+pub(super) const ALONE: &str = "a standalone broker has no controller quorum; see process.roles";
 
 pub(crate) async fn handle(request: &Request) -> Result<AddRaftVoterResponse, WireError> {
     read::<AddRaftVoterRequest>(request)?;

@@ -6,7 +6,7 @@
 use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::response::read;
-use metadata::features::{CONSUMER_GROUPS, FEATURES, SHARE_GROUPS, STREAMS_GROUPS};
+use metadata::features::{FEATURES, STANDALONE_LEVELS};
 use metadata::image::MetadataImage;
 use model::ErrorCode;
 use wire::WireError;
@@ -14,19 +14,14 @@ use wire::api_key::{APIS, Api, ApiKey};
 use wire::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse, Feature};
 
 /// The features there are: groups of the consumer protocol (KIP-848), share groups (KIP-932), streams groups (KIP-1071), and one that tells clients of KIP-890 to use it.
-pub(crate) fn features() -> Vec<Feature> {
+fn features() -> Vec<Feature> {
     let feature = |name: &str, level| Feature {
         name: name.to_owned(),
         min_level: 0,
         max_level: level,
         level,
     };
-    vec![
-        feature(CONSUMER_GROUPS, 1),
-        feature(SHARE_GROUPS, 2),
-        feature(STREAMS_GROUPS, 1),
-        feature("transaction.version", 2),
-    ]
+    STANDALONE_LEVELS.map(|(name, level)| feature(name, level)).into()
 }
 
 /// Those of a cluster, at the levels that its controllers have set.

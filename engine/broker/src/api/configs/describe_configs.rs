@@ -1,15 +1,15 @@
 //! DescribeConfigs 1-4: v3 documentation and types, v4 flexible.
 
-use crate::api::configs::changes::{
-    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
-    RESOURCE_TOPIC,
-};
 use crate::api::context::Topics;
 use crate::metadata::broker_settings;
 use crate::metadata::named::each_once;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
+use metadata::alterations::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
+    RESOURCE_TOPIC,
+};
 use metadata::effective_config::{EffectiveConfig, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::image::TIERED;

@@ -1,12 +1,12 @@
 //! ListConfigResources 0-1 (KIP-1142): topics, groups with settings of their own, and this broker.
 
-use crate::api::configs::changes::{
-    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
-    RESOURCE_TOPIC,
-};
 use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::response::read;
+use metadata::alterations::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP,
+    RESOURCE_TOPIC,
+};
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse};

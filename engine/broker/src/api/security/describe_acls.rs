@@ -3,13 +3,11 @@
 use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
+use metadata::authorization::NO_AUTHORIZER;
 use metadata::security_changes::describe_acls;
 use model::ErrorCode;
 use wire::WireError;
 use wire::messages::{AclDescription, DescribeAclsRequest, DescribeAclsResponse};
-
-/// What each of the three APIs of ACLs says.
-pub(crate) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 pub(crate) async fn handle(
     topics: Topics<'_>,

@@ -1,8 +1,5 @@
 //! Handlers for ACLs, SCRAM credentials, and SASL requests on listeners without SASL.
 
-pub(crate) mod alter_user_scram_credentials;
-pub(crate) mod create_acls;
-pub(crate) mod delete_acls;
 pub(crate) mod describe_acls;
 pub(crate) mod describe_user_scram_credentials;
 pub(crate) mod sasl_authenticate;

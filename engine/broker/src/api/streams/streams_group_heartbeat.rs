@@ -1,7 +1,6 @@
 //! StreamsGroupHeartbeat 0-1: v1 the acceptable lag in 64 bits (KIP-1071). Makes the topics that the application lacks.
 
 use crate::api::context::{Groups, Topics};
-use crate::api::topics::create_topics::make_for_client;
 use crate::network::request::Request;
 use crate::shard::response::read;
 use auth::acl::Operation;
@@ -50,7 +49,7 @@ pub(crate) async fn handle(
     let mut missing: Vec<_> = missing.into_iter().map(wanted).collect();
     let may_not =
         authorizer.take_out(&mut missing, |authorizer, new| authorizer.create_topic(&new.name));
-    let mut not_made = make_for_client(topics, &missing).await;
+    let mut not_made = topics.create_for_client(missing).await;
     let refused =
         |(new, error): (CreatableTopic, ErrorCode)| (new.name, (error, error.meaning().to_owned()));
     not_made.extend(may_not.into_iter().map(refused));

@@ -191,6 +191,7 @@ async fn create_missing(topics: Topics<'_>, names: &[Option<String>]) {
     let missing = names.iter().flatten().filter_map(new).take((most as usize).max(1));
     let missing: Vec<_> = missing.collect();
     if !missing.is_empty() {
+        drop(image);
         topics.create(missing).await;
     }
 }

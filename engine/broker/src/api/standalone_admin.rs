@@ -1,0 +1,50 @@
+//! Serves the controller's APIs on a standalone broker. A broker in a cluster forwards them instead.
+
+use crate::api::context::Topics;
+use crate::network::request::Request;
+use crate::shard::response::{Outcome, ResponseSize, read};
+use controller::requests::{ControllerRequest, RequestHandler, dispatch};
+use metadata::authorization::NO_AUTHORIZER;
+use model::ErrorCode;
+use wire::{ApiKey, WireError};
+
+/// A response is charged in advance as a multiple of its request, up to this size. The multiple is
+/// that of CreateTopics, which returns every setting of a topic.
+const RESPONSE_FACTOR: usize = 100;
+const RESPONSE_ESTIMATE_MAX: usize = 16 * 1024 * 1024;
+
+struct Incoming<'a> {
+    topics: Topics<'a>,
+    request: &'a Request,
+}
+
+impl RequestHandler for Incoming<'_> {
+    type Output = Result<Outcome, WireError>;
+
+    async fn handle<R: ControllerRequest>(self) -> Self::Output {
+        let Self { topics, request } = self;
+        let (mut body, to) = (read::<R>(request)?, request.response_to());
+        let changes_acls = matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls);
+        if changes_acls && topics.node().config.guard.is_none() {
+            return Ok(topics
+                .respond(to, &body.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER))));
+        }
+        let withheld = topics.authorizer(request).withhold(&topics.image(), &mut body);
+        let mut response = topics.decide(body).await;
+        if let Some(withheld) = withheld {
+            R::put_back(&mut response, withheld);
+        }
+        Ok(topics.respond(to, &response))
+    }
+}
+
+/// Serves a request whose ACL on the cluster, if it needs one, the caller has checked.
+pub(crate) async fn handle(
+    topics: Topics<'_>,
+    key: ApiKey,
+    request: &Request,
+    size: &mut ResponseSize,
+) -> Result<Outcome, WireError> {
+    size.add((request.payload.len() * RESPONSE_FACTOR).min(RESPONSE_ESTIMATE_MAX)).await?;
+    dispatch(key, Incoming { topics, request }).await.ok_or(WireError::UnknownApi(key as i16))?
+}

@@ -1,0 +1,108 @@
+//! Runs the `controller` crate for a standalone broker, on shard 0, one request at a time.
+//!
+//! The catalog takes the place of the metadata log. The controller's state is a cache of it: any
+//! failure discards the state, and the next request rebuilds it from the catalog.
+
+use crate::metadata::{catalog_records, catalog_writer};
+use crate::partitions::hosted_partition::ONLY_COPIES;
+use crate::shard::shard::Shard;
+use controller::requests::{ControllerRequest, QuorumView};
+use controller::state::State;
+use controller::{Controller, Defaults};
+use metadata::changes::{NewTopic, Refusal};
+use model::ErrorCode;
+use runtime::{Slice, random};
+use std::rc::Rc;
+use wire::messages::{CreatableTopic, CreatableTopicConfig};
+use wire::metadata_records::MetadataRecord;
+
+/// Decides a request. When this returns, its changes are durable and visible on every shard.
+pub(crate) async fn decide<R: ControllerRequest>(shard: &Rc<Shard>, request: R) -> R::Response {
+    let on_first_shard = |shard: Rc<Shard>| async move {
+        let mut slice = Slice::begin();
+        let decision = async |controller: &mut Controller| {
+            request
+                .decide(controller, &QuorumView::default(), &mut async || slice.rest().await)
+                .await
+        };
+        let result = transact(&shard, decision).await;
+        result.unwrap_or_else(|(error, why)| request.rejected(error, Some(&why)))
+    };
+    shard.call(0, on_first_shard).await
+}
+
+/// Creates topics that the broker needs itself. Returns one result for each.
+pub(super) async fn create_own_topics(
+    shard: &Rc<Shard>,
+    topics: Vec<NewTopic>,
+) -> Vec<Result<(), Refusal>> {
+    let on_first_shard = |shard: Rc<Shard>| async move {
+        let (count, mut results, mut slice) = (topics.len(), Vec::new(), Slice::begin());
+        let decision = async |controller: &mut Controller| {
+            for NewTopic { name, partitions, settings } in topics {
+                let config = |(name, value)| CreatableTopicConfig { name, value: Some(value) };
+                results.push(controller.create_own_topic(&CreatableTopic {
+                    name: name.to_string(),
+                    num_partitions: Some(partitions),
+                    configs: settings.into_iter().map(config).collect(),
+                    ..Default::default()
+                }));
+                slice.rest().await;
+            }
+        };
+        transact(&shard, decision).await.map_or_else(|error| vec![Err(error); count], |()| results)
+    };
+    shard.call(0, on_first_shard).await
+}
+
+async fn transact<T>(
+    shard: &Rc<Shard>,
+    decision: impl AsyncFnOnce(&mut Controller) -> T,
+) -> Result<T, Refusal> {
+    let catalogue = shard.catalogue();
+    let turn = catalogue.turns.take(());
+    turn.come().await;
+    let mut controller = match catalogue.controller.take() {
+        Some(controller) => controller,
+        None => load(shard).await?,
+    };
+    let outcome = decision(&mut controller).await;
+    store(shard, &controller.take_written()).await?;
+    catalogue.controller.set(Some(controller));
+    Ok(outcome)
+}
+
+async fn load(shard: &Shard) -> Result<Controller, Refusal> {
+    let (config, id, catalog) =
+        (&shard.node.config, shard.node.id().0, shard.catalogue().store.snapshot());
+    let (mut state, mut slice) = (State::default(), Slice::begin());
+    for record in catalog_records::of(&catalog, id, id, |_| 0) {
+        state.apply(record).map_err(|why| (ErrorCode::UnknownServerError, why))?;
+        slice.rest().await;
+    }
+    let defaults = Defaults {
+        partitions: config.num_partitions,
+        replication_factor: 1,
+        on_broker: config.set.clone(),
+        session_ms: 0,
+        balance_every_ms: None,
+    };
+    Ok(Controller::standalone(state, id, defaults, random::seed()))
+}
+
+async fn store(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refusal> {
+    if records.is_empty() {
+        return Ok(());
+    }
+    if shard.node.is_shadow() && records.iter().any(catalog_records::is_of_topic_or_group) {
+        return Err((ErrorCode::PolicyViolation, ONLY_COPIES.to_owned()));
+    }
+    match catalog_records::only_new_topics(records) {
+        Some(topics) if shard.catalogue().store.can_append() => {
+            catalog_writer::append(shard, &topics).await
+        }
+        _ => {
+            catalog_writer::rewrite(shard, |catalog| catalog_records::apply(catalog, records)).await
+        }
+    }
+}
