@@ -8,13 +8,13 @@ use clap_complete::Shell;
 use std::ffi::OsString;
 use std::io::Write as _;
 
-/// Offers a load on schedule (open loop), consumes it, verifies it, and reports latency from the
-/// planned send time.
+/// Load generator for Kafka-compatible clusters. It produces records on a fixed schedule (open
+/// loop), consumes and verifies them, and measures latency from the scheduled send time.
 ///
-/// Exit codes: 0 fine; 1 bad usage; 2 an objective (--assert) missed; 3 records lost, repeated,
-/// reordered or damaged; 4 invalid run (the generator was the bottleneck, or the rate was not
-/// reached); 5 cluster unreachable or refusing; 6 a comparison found a regression; 7 an objective
-/// cannot be judged; 8 loadgen's own side failed; 130 interrupted.
+/// Exit codes: 0 success; 1 usage error; 2 objective (--assert) missed; 3 records lost, duplicated,
+/// reordered or corrupt; 4 invalid run (the generator was the bottleneck, or the rate was not
+/// reached); 5 cluster unreachable or rejecting the load; 6 regression found by compare; 7
+/// objective inconclusive; 8 failure of loadgen or an agent; 130 interrupted.
 #[derive(Parser, Debug)]
 #[command(
     name = "loadgen",
@@ -31,36 +31,37 @@ pub(crate) struct Cli {
     pub(crate) run: Args,
 }
 
-/// What to do; without a command: one run.
+/// The subcommands. Without one, loadgen performs a single run.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Find the highest rate that keeps an objective, by doubling, bisection and confirmation
+    /// Find the highest rate that meets an objective
     Search(crate::experiments::search::SearchArgs),
-    /// Run every combination of some options, and show what each costs
+    /// Measure every combination of the given option values
     Sweep(crate::experiments::sweep::SweepArgs),
-    /// Run A and B interleaved, and say with confidence intervals what differs
+    /// Compare two configurations in interleaved runs, with confidence intervals
     Compare(crate::experiments::compare::CompareArgs),
-    /// Run several loads on one cluster at the same time, and judge each by itself
+    /// Run several workloads on one cluster concurrently and evaluate each separately
     Mix(crate::experiments::mix::MixArgs),
-    /// acks x durability x keys: throughput, latency, and what kill -9 and a power cut lose of acknowledged records
+    /// Measure throughput, latency and data loss after kill -9 or power loss for each acks and
+    /// durability setting
     Durability(crate::experiments::durability::DurabilityArgs),
-    /// Size a cluster from measurements of this machine, and check the prediction
+    /// Create a capacity plan from measurements on this machine, and validate its prediction
     Plan(Box<crate::experiments::plan::PlanArgs>),
-    /// Keep a topic's gaps, sizes and keys, to replay them (--replay)
+    /// Record a topic's timing, record sizes and key distribution for --replay
     Record(crate::run::record::RecordArgs),
-    /// Do what Kafka's performance tools do, with their arguments and output
+    /// Emulate Kafka's performance tools, with the same arguments and output
     KafkaPerf(crate::options::kafka_perf::KafkaPerfArgs),
-    /// Write a run's reports again from its result.json, or lay several runs over each other
+    /// Regenerate a run's reports from its result.json, or overlay several runs
     Report(crate::report::ReportArgs),
-    /// Make a page of all runs in a folder, with what changed over time
+    /// Generate an index page with trends for a directory of results
     Site(crate::report::multi_run::SiteArgs),
-    /// Offer a share of a run that another loadgen conducts (--agents)
+    /// Generate load on behalf of a coordinating loadgen (--agents)
     Agent(crate::workers::agent::AgentArgs),
-    /// How fast this generator is against a broker that only answers
+    /// Measure loadgen's own speed and accuracy against a stub broker
     Selftest(crate::calibrate::selftest::SelftestArgs),
     /// Print the JSON schema of result.json
     Schema,
-    /// Print a script that completes loadgen's options in a shell
+    /// Print a shell completion script
     Completion {
         #[arg(value_enum)]
         shell: Shell,
@@ -91,7 +92,7 @@ pub(crate) fn command() -> clap::Command {
         command.mut_subcommand(name, |verb| {
             let hide = |arg: clap::Arg| if of_run.contains(arg.get_id()) { arg.hide(true) } else { arg };
             verb.mut_args(hide).after_help(format!(
-                "Every option of a run can be given as well: loadgen --help lists them.\n\nExample: {example}"
+                "This command also accepts all run options; see loadgen --help.\n\nExample: {example}"
             ))
         })
     })

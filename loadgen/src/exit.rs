@@ -54,7 +54,7 @@ impl ExitStatus {
     }
 }
 
-/// An error that ends the program: what went wrong and how it exits.
+/// A fatal error, with its message and exit status.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) ending: ExitStatus,

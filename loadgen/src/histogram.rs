@@ -216,10 +216,10 @@ impl<'de> serde::Deserialize<'de> for Latency {
         let (hex, clamped, open, open_min) = <(String, u64, u64, u64)>::deserialize(deserializer)?;
         let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = hex.as_bytes().chunks(2).map(byte).collect();
-        let bytes = bytes.ok_or_else(|| D::Error::custom("no hexadecimal digits"))?;
+        let bytes = bytes.ok_or_else(|| D::Error::custom("invalid hexadecimal digits"))?;
         let read: Histogram<u64> = Deserializer::new()
             .deserialize(&mut &bytes[..])
-            .map_err(|error| D::Error::custom(format!("no histogram: {error:?}")))?;
+            .map_err(|error| D::Error::custom(format!("invalid histogram: {error:?}")))?;
         let mut latency = Self { clamped, open, open_min, ..Self::default() };
         latency.whole().add(&read).map_err(|error| D::Error::custom(format!("{error:?}")))?;
         Ok(latency)

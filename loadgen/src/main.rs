@@ -24,7 +24,7 @@ mod verdict;
 mod workers;
 
 use crate::calibrate::{selftest, sink};
-use crate::cli::{self, Cli, Command};
+use crate::cli::{Cli, Command};
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::{compare, durability, mix, plan, search, sweep};
 use crate::run::{embedded, execute, kafka_perf, record};
@@ -41,7 +41,8 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
         names.dedup();
         let (path, names) = (config.path.display(), names.join(", "));
         status!(
-            "loadgen: {path}: only security is read from it, not {names}: give those as options"
+            "loadgen: {path}: ignoring {names}; only security settings are read from this file, so \
+             pass the others as flags"
         );
     }
     if let Some(run) = cli.run_args().filter(|run| run.dry_run) {

@@ -18,7 +18,7 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 /// Less is guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// What all load machines of a run know.
+/// The pre-shared key of a coordinator and its agents.
 #[derive(Clone)]
 pub(crate) struct Secret {
     pub(crate) path: Option<PathBuf>,
@@ -46,7 +46,8 @@ impl std::str::FromStr for Secret {
         let secret = text.trim_ascii();
         if secret.len() < SECRET_BYTES_MIN {
             return Err(format!(
-                "{path}: at least {SECRET_BYTES_MIN} bytes of chance are expected, as `openssl rand -hex 32` makes them"
+                "{path}: the secret must have at least {SECRET_BYTES_MIN} bytes; generate one with \
+                 `openssl rand -hex 32`"
             ));
         }
         let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, secret);
@@ -55,7 +56,7 @@ impl std::str::FromStr for Secret {
     }
 }
 
-/// A connection between two load machines. One task receives; what is sent is whole before anything else is.
+/// An encrypted connection. Only one task may receive, and sent messages never interleave.
 pub(crate) struct Channel {
     socket: Socket,
     state: RefCell<TransportState>,
@@ -64,7 +65,7 @@ pub(crate) struct Channel {
 }
 
 fn strange(_: snow::Error) -> String {
-    "it is no loadgen, or does not know the secret (--agents-secret, and --secret of the agent)"
+    "the peer is not loadgen or has a different secret; compare --agents-secret with the agent's --secret"
         .to_owned()
 }
 
@@ -135,13 +136,13 @@ impl Channel {
                 self.state.borrow_mut().read_message(&sealed, &mut opened).map_err(strange)?;
             message.extend_from_slice(&opened[..bytes]);
             if length.is_none() {
-                let first = message.first_chunk::<4>().ok_or("a piece without a length")?;
+                let first = message.first_chunk::<4>().ok_or("a frame has no length prefix")?;
                 length = Some(u32::from_be_bytes(*first) as usize);
                 message.drain(..4);
             }
             let length = length.expect("set above");
             if length > max || message.len() > length {
-                return Err("a message is longer than it may be".to_owned());
+                return Err("a message exceeds the size limit".to_owned());
             }
             if message.len() == length {
                 return Ok(message);

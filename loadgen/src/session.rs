@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Threads get going before the first record is planned.
 const HEAD_START: Duration = Duration::from_millis(500);
 
-/// What commands share: the runtime's thread and whether Ctrl-C was pressed.
+/// The runtime context of a command, including whether Ctrl-C was pressed.
 #[derive(Clone)]
 pub(crate) struct Session {
     interrupted: Rc<Cell<bool>>,
@@ -101,5 +101,5 @@ pub(crate) fn on_runtime<F: Future<Output = Result<ExitStatus, Failure>>>(
         });
         command(session).await
     });
-    ran.expect("only the twin stops")
+    ran.expect("only the simulated runtime stops")
 }

@@ -94,7 +94,10 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
     args.push(CLOSED);
     let output = loadgen(&args, &dir);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(text.contains(&format!("no stages of the broker: http://{CLOSED}/metrics")), "{text}");
+    assert!(
+        text.contains(&format!("stage latencies are unavailable: http://{CLOSED}/metrics")),
+        "{text}"
+    );
     let json = result(&dir);
     assert_eq!(json["broker_stages"], serde_json::json!([]), "{text}");
     assert_eq!(json["verification"]["complete"], true, "{text}");
@@ -274,7 +277,7 @@ fn what_is_lost_after_it_was_consumed_is_counted() {
 fn to_read_again_without_consumers_is_refused() {
     let output = loadgen(&words("--read-again --consumers 0 --dry-run"), &temporary());
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("give a consumer"), "{said}");
+    assert!(output.status.code() == Some(1) && said.contains("needs consumers"), "{said}");
 }
 
 #[test]
@@ -429,7 +432,7 @@ fn an_agent_that_dies_leaves_a_report_and_a_stranger_does_it_no_harm() {
     let json = result(&dir);
     assert_eq!(json["verification"]["complete"], false, "{text}");
     let invalid = json["invalid"].to_string();
-    assert!(invalid.contains("is not in the figures"), "{text}");
+    assert!(invalid.contains("the results exclude its records"), "{text}");
     // The other one's share is there.
     assert_eq!(json["throughput"]["sent_records"], 2000, "{text}");
 }
@@ -468,7 +471,7 @@ fn control_c_ends_early_and_still_reports_and_the_report_can_be_written_again() 
     let progress = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(130), "{text}");
     // Not a terminal: whole lines, without control characters.
-    assert!(progress.contains("planned") && !progress.contains('\x1b'), "{progress}");
+    assert!(progress.contains("/s target") && !progress.contains('\x1b'), "{progress}");
     assert!(text.contains("verdict: interrupted"), "{text}");
     let before = std::fs::read_to_string(path.join("report.html")).unwrap();
     std::fs::remove_file(path.join("report.html")).unwrap();
@@ -611,7 +614,7 @@ fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() 
     );
     assert_eq!(json["objectives"][0]["outcome"], "INCONCLUSIVE", "{text}");
     assert!(json["verification"]["pauses"]["longest_ms"].as_f64().unwrap() > 1_000.0, "{text}");
-    assert!(text.contains("no broker told anything"), "{text}");
+    assert!(text.contains("metadata was unavailable"), "{text}");
 }
 
 #[test]
@@ -654,6 +657,6 @@ fn an_overloaded_run_has_goodput_and_the_latency_of_what_arrived() {
     assert!(0.0 < acked && acked <= sent && sent < offered, "{text}");
     assert!(through("queue_growth_per_s") > 1_000_000.0 && through("schedule_met") < 0.9, "{text}");
     assert!(json["latency"]["end_to_end"]["count"].as_u64().unwrap() > 0, "{text}");
-    assert!(text.contains("INVALID: not settled") && text.contains("goodput"), "{text}");
+    assert!(text.contains("INVALID: no steady state") && text.contains("goodput"), "{text}");
     assert!(!text.contains("NaN") && !text.contains("inf"), "{text}");
 }

@@ -28,7 +28,7 @@ const CEILING_FLAGS: &str = "--rate max --duration 4s --warmup 1s --partitions 1
 /// `loadgen selftest`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SelftestArgs {
-    /// Runs of each kind, medians are shown; 0: only the stall
+    /// Number of runs per measurement; the report shows medians. 0 runs only the stall test
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(0..=50))]
     rounds: u32,
     /// Directory for the results
@@ -118,8 +118,8 @@ pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStat
     let mut text = String::new();
     for ceiling in ceilings.iter().filter(|ceiling| ceiling.timed) {
         text += &format!(
-            "{:>5} B records: {} records/s offered by one producer thread; {:.3} CPU s per million, so {} \
-             records/s of a whole core\n",
+            "{:>5} B records: one producer thread offered {} records/s at {:.3} CPU s per million, \
+             or {} records/s per core\n",
             ceiling.record_bytes,
             thousands(ceiling.records_per_s),
             ceiling.cpu_s_per_million_records,
@@ -127,16 +127,17 @@ pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStat
         );
     }
     text += &format!(
-        "measuring costs {:.1} % of the generator's CPU at 100 B records\n",
+        "latency measurement uses {:.1} % of the generator's CPU with 100 B records\n",
         measuring * 100.0
     );
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.0}"));
     text += &format!(
-        "a stall of 1 s in 4 s: produce p90 {} ms (true: 600), p99 {} ms (true: 960), max {:.0} ms: {}\n",
+        "1 s stall in a 4 s run: produce p90 {} ms (expected 600), p99 {} ms (expected 960), max \
+         {:.0} ms: {}\n",
         ms(p90),
         ms(p99),
         stalled.latency.produce.max_ms,
-        if honest { "told as it was" } else { "NOT TOLD AS IT WAS" }
+        if honest { "measured correctly" } else { "MEASURED INCORRECTLY" }
     );
     let json = serde_json::json!({
         "format": "weir-loadgen-selftest", "format_version": 1,

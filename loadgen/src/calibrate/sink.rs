@@ -77,7 +77,7 @@ impl Sink {
         let _ = BufReader::new(child.stdout.take().expect("piped")).read_line(&mut line);
         match line.trim().strip_prefix("listening on ") {
             Some(address) => Ok(Self { child, address: address.to_owned() }),
-            None => Err("the sink did not start".to_owned()),
+            None => Err("the stub broker did not start".to_owned()),
         }
     }
 

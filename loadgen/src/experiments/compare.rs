@@ -1,9 +1,10 @@
-//! `loadgen compare A B`: what really differs, on a machine that is noisy.
+//! `loadgen compare A B`: tests whether two configurations differ, despite measurement noise.
 //!
-//! A replicate is a run, never a record: records of one run depend on each other. Runs are interleaved
-//! (A B B A ..), so that drift hits both alike; what is shown is the ratio of both medians, and its interval
-//! by bootstrap over the rounds. A round with an invalid run is left out, and made once more. A difference is claimed only if that interval leaves out 1 and the rank test,
-//! corrected for being asked of many figures, agrees. A against itself is shown beside it.
+//! The unit of replication is a run, because the records of one run are correlated. Runs are
+//! interleaved (A B B A), so that drift affects both sides equally. A round with an invalid run is
+//! discarded and repeated. The report shows the ratio of the medians with a bootstrap interval. A
+//! difference is significant if the interval excludes 1 and a rank test, corrected for multiple
+//! comparisons, agrees. A comparison of A with itself shows the noise.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::figure;
@@ -26,26 +27,26 @@ const ROUNDS_MIN: u32 = 6;
 const TRIES: u32 = 2;
 const SIGNIFICANT: f64 = 0.05;
 
-/// `loadgen compare`.
+/// Options of `loadgen compare`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct CompareArgs {
-    /// Flags of A beyond the common ones, in quotes, or a scenario file; '' for none
+    /// Additional flags for A, in quotes, or a scenario file. Use '' for none
     #[arg(allow_hyphen_values = true)]
     a: String,
-    /// Flags of B, or a scenario file
+    /// Additional flags for B, in quotes, or a scenario file
     #[arg(allow_hyphen_values = true)]
     b: String,
-    /// Runs of each, interleaved
+    /// Number of interleaved runs of each side
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(2..=200), help_heading = "Comparison")]
     rounds: u32,
-    /// B may be worse by so much before it is a regression (exit code 6), in percent
+    /// Percentage by which B may be worse than A before it counts as a regression (exit code 6)
     #[arg(long, default_value_t = 10.0, help_heading = "Comparison")]
     tolerance: f64,
     #[command(flatten)]
     pub(crate) run: Args,
 }
 
-/// A figure that is compared.
+/// A metric on which the two sides are compared.
 struct Metric {
     name: &'static str,
     of: fn(&RunResult) -> Option<f64>,
@@ -161,7 +162,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
     let output = Output::make(args.run.output.as_deref(), "compare")?;
     if args.rounds < ROUNDS_MIN {
         status!(
-            "{} rounds show a tendency; to tell A and B apart takes at least {ROUNDS_MIN}",
+            "{} rounds show only a tendency; a significant result requires at least {ROUNDS_MIN}",
             args.rounds
         );
     }
@@ -188,7 +189,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
     }
     let rounds = found[0].len();
     if rounds == 0 {
-        let why = "no round had two valid runs: see why in their reports, in ";
+        let why = "no round had two valid runs; see the reports in ";
         print_line(&format!("{why}{}", output.dir().display()));
         return Ok(if session.is_interrupted() {
             ExitStatus::Interrupted
@@ -245,9 +246,9 @@ fn differences(a: &RunResult, b: &RunResult) -> Vec<String> {
         }
     }
     for (name, value) in &a.topic_settings {
-        let other = b.topic_settings.get(name).map_or("(not told)", String::as_str);
+        let other = b.topic_settings.get(name).map_or("(unknown)", String::as_str);
         if other != value {
-            lines.push(format!("topic setting {name}: {value} against {other}"));
+            lines.push(format!("topic setting {name}: {value} versus {other}"));
         }
     }
     lines
@@ -255,14 +256,15 @@ fn differences(a: &RunResult, b: &RunResult) -> Vec<String> {
 
 fn notes(found: &[Vec<RunResult>; 2], differ: &[String], left_out: usize) -> Vec<String> {
     let mut notes = vec![format!(
-        "{} rounds, interleaved A B B A; a difference is claimed if the interval leaves out 1 and p < \
-         {SIGNIFICANT} after Holm's correction. A/A is A's odd runs against its even ones: noise alone.",
+        "The comparison ran {} rounds, interleaved A B B A. A difference is significant if the \
+         confidence interval excludes 1 and p < {SIGNIFICANT} after Holm's correction. A/A compares \
+         A's odd and even runs to show the noise.",
         found[0].len()
     )];
     notes.push(if differ.is_empty() {
-        "A and B are the same options and settings: every difference is noise.".to_owned()
+        "A and B have the same options and settings, so every difference is noise.".to_owned()
     } else {
-        format!("They differ in: {}.", differ.join("; "))
+        format!("A and B differ in: {}.", differ.join("; "))
     });
     let durable = |runs: &[RunResult]| {
         let setting = |name: &str| runs[0].topic_settings.get(name).cloned().unwrap_or_default();
@@ -275,17 +277,18 @@ fn notes(found: &[Vec<RunResult>; 2], differ: &[String], left_out: usize) -> Vec
     };
     if durable(&found[0]) != durable(&found[1]) {
         notes.push(
-            "THEY DO NOT PROMISE THE SAME DURABILITY: this is not like against like.".to_owned(),
+            "A AND B HAVE DIFFERENT DURABILITY GUARANTEES, so they are not directly comparable."
+                .to_owned(),
         );
     }
     if left_out > 0 {
         notes.push(format!(
-            "{left_out} more rounds had an invalid run, and are left out; see their reports."
+            "{left_out} more rounds were excluded because of an invalid run; see their reports."
         ));
     }
     if found[0].len() < ROUNDS_MIN as usize {
         notes.push(format!(
-            "To tell A and B apart takes at least {ROUNDS_MIN} valid rounds (--rounds)."
+            "A significant result requires at least {ROUNDS_MIN} valid rounds (--rounds)."
         ));
     }
     notes

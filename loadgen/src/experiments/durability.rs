@@ -1,4 +1,5 @@
-//! `loadgen durability`: acks x sync level x keys, with what each costs and what kill -9 and a power cut lose.
+//! `loadgen durability`: measures performance, and data loss after kill -9 and power loss, for each
+//! combination of acks, durability level and keys.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::thousands;
@@ -16,14 +17,14 @@ use crate::verdict::result::RunResult;
 /// What an answer of the broker promises to survive.
 const LEVELS: [&str; 3] = ["memory", "os", "disk"];
 
-/// `loadgen durability`.
+/// Options of `loadgen durability`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct DurabilityArgs {
     #[command(flatten)]
     pub(crate) run: Args,
 }
 
-/// One cell of the matrix.
+/// The results for one combination of acks, durability level and keys.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 struct Cell {
     acks: &'static str,
@@ -116,8 +117,8 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
                 }
                 let cell = cell(acks, level, keyed, &result, &suffered);
                 status!(
-                    "{:>2}/{total} acks={acks:<3} {level:<8} {:<7} {:>10}/s  produce p99 {} ms  lost by kill -9: {}, by a power \
-                     cut: {}",
+                    "{:>2}/{total} acks={acks:<3} {level:<8} {:<7} {:>10}/s  produce p99 {} ms  lost \
+                     by kill -9: {}, by power loss: {}",
                     cells.len() + 1,
                     if keyed { "keyed" } else { "unkeyed" },
                     thousands(cell.acknowledged_per_s),
@@ -137,7 +138,7 @@ pub(crate) async fn run(args: DurabilityArgs, session: Session) -> Result<ExitSt
 }
 
 fn told(lost: Option<u64>) -> String {
-    lost.map_or("not known".to_owned(), |lost| thousands(lost as f64))
+    lost.map_or("unknown".to_owned(), |lost| thousands(lost as f64))
 }
 
 async fn one(
@@ -201,7 +202,7 @@ fn cell(
 fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), Failure> {
     let head = [
         "acks",
-        "answered when in",
+        "durability level",
         "keys",
         "acked/s",
         "met %",
@@ -211,9 +212,9 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
         "broker CPU s/M",
         "lost by kill -9",
         "outage s",
-        "lost by a power cut",
+        "lost by power loss",
         "outage s",
-        "repeated, reordered or damaged by either",
+        "duplicated, reordered or corrupt",
         "verdict without a fault",
     ];
     let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
@@ -247,18 +248,21 @@ fn report(args: &DurabilityArgs, cells: &[Cell], output: &Output) -> Result<(), 
     });
     output.write("durability.json", &pretty(&json))?;
     let copies = match args.run.brokers {
-        1 => "There is one broker, with one copy.".to_owned(),
+        1 => "The test used one broker and replication factor 1.".to_owned(),
         brokers => format!(
-            "There are {brokers} brokers; kill -9 meets the one that leads most, a power cut all of them at once."
+            "The test used {brokers} brokers. kill -9 affects the broker that leads the most \
+             partitions, and power loss affects all brokers at once."
         ),
     };
     let notes = format!(
-        "{copies} Every record is numbered; a lost one was acknowledged (with acks=0: sent, which promises nothing) and is not \
-         there after a restart. A power cut takes what is only in memory, and here leaves what a disk has been given: a real one \
-         may take that, too, unless it was synced, which the broker's own power-cut test tries."
+        "{copies} A record is lost if it was acknowledged (with acks=0, sent) and is missing after \
+         the restart. The simulated power loss discards only data in memory. A real one can also \
+         discard writes that reached the disk without an fsync; the broker's own power-loss test \
+         covers that case."
     );
     let body = format!(
-        "<h1>loadgen durability</h1><p class=\"lead\">What each promise costs, and what it keeps. Latencies in ms.</p>{}<p>{notes}</p>",
+        "<h1>loadgen durability</h1><p class=\"lead\">Performance and data loss for each durability \
+         setting. Latencies are in ms.</p>{}<p>{notes}</p>",
         html::table(&head, &rows)
     );
     output.write("report.html", &html::page("loadgen durability", &body))?;

@@ -16,10 +16,10 @@ use model::text::redacted;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// `loadgen mix`.
+/// Options of `loadgen mix`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct MixArgs {
-    /// Flags of one load beyond the common ones, in quotes, or a scenario file; give it once for each
+    /// Additional flags for one workload, in quotes, or a scenario file. Repeat for each workload
     #[arg(
         long = "load",
         allow_hyphen_values = true,
@@ -42,7 +42,7 @@ pub(crate) async fn run(args: MixArgs, session: Session) -> Result<ExitStatus, F
     let together = Rc::new(StartBarrier::of(loads.len()));
     let found: RefCell<Vec<Option<Result<RunResult, Failure>>>> =
         RefCell::new(loads.iter().map(|_| None).collect());
-    status!("{} loads at once: each has a line when it is done", loads.len());
+    status!("running {} workloads concurrently; each prints a line when it finishes", loads.len());
     let one = async |number: usize, load: &Args| {
         let dir = output.part(&format!("load-{}", number + 1))?;
         let session = session.together_with(&together);
@@ -86,7 +86,7 @@ fn gravity(ending: ExitStatus) -> usize {
 }
 
 const HEAD: [&str; 7] =
-    ["load", "acked/s", "produce p50 ms", "p99 ms", "end-to-end p99 ms", "largest lag", "verdict"];
+    ["load", "acked/s", "produce p50 ms", "p99 ms", "end-to-end p99 ms", "max lag", "verdict"];
 
 fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
     let row = |NamedRun { name, result }: &NamedRun| {
@@ -101,14 +101,15 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
         ]
     };
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
-    let note = "The loads ran at the same time: processor and memory in the report of each are those of all together.";
+    let note =
+        "The workloads ran concurrently, so each report shows their combined CPU and memory usage.";
     let body = format!(
-        "<h1>{} loads at once</h1>{}<p>{note}</p>{}",
+        "<h1>{} concurrent workloads</h1>{}<p>{note}</p>{}",
         runs.len(),
         html::table(&HEAD, &rows),
         laid_over(runs)
     );
-    output.write("report.html", &html::page("loadgen: loads at once", &body))?;
+    output.write("report.html", &html::page("loadgen: concurrent workloads", &body))?;
     let text = format!("{}\n{note}\n", markdown::table(&HEAD, &rows));
     output.write("report.md", &text)?;
     crate::report::output::show(&text, output.dir());

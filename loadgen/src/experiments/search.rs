@@ -1,8 +1,8 @@
-//! `loadgen search`: the highest rate that a cluster sustains under an objective.
+//! `loadgen search`: finds the highest rate at which a cluster meets an objective.
 //!
-//! Doubling until it fails, bisection, then the highest rate that passed is confirmed several times.
-//! What comes out is an interval, never the mean of an oscillation. A trial in which the generator was
-//! the bottleneck says nothing about the cluster, and is told as that.
+//! The search doubles the rate until a trial fails, bisects, and then confirms the highest passing
+//! rate several times. The result is an interval. A trial in which the generator was the bottleneck
+//! is reported as inconclusive.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::{Rate, number, seconds};
@@ -31,22 +31,22 @@ const RATE_MET: f64 = 0.99;
 /// A trial that says nothing about the cluster is made so often.
 const TRIES: u32 = 3;
 
-/// `loadgen search`.
+/// Options of `loadgen search`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SearchArgs {
-    /// Rate to begin with, in records per second
+    /// Initial rate in records per second
     #[arg(long, default_value = "10k", value_parser = rate, help_heading = "Search")]
     from: f64,
-    /// Rate not to go beyond
+    /// Highest rate to try
     #[arg(long, default_value = "100M", value_parser = rate, help_heading = "Search")]
     max: f64,
-    /// How near the passing and the failing rate must come, in percent
+    /// Stop when the passing and failing rates are within this percentage
     #[arg(long, default_value = "5%", value_parser = percent, help_heading = "Search")]
     tolerance: f64,
-    /// How often the result must pass again
+    /// Number of confirmation runs that the final rate must pass
     #[arg(long, default_value_t = 3, help_heading = "Search")]
     confirm: u32,
-    /// How long each confirmation measures [default: as --duration]
+    /// Duration of each confirmation run [default: same as --duration]
     #[arg(long, value_parser = duration, help_heading = "Search")]
     confirm_duration: Option<f64>,
     #[command(flatten)]
@@ -59,11 +59,16 @@ fn rate(text: &str) -> Result<f64, String> {
 
 fn percent(text: &str) -> Result<f64, String> {
     let value = number(text.strip_suffix('%').unwrap_or(text)).map(|percent| percent / 100.0);
-    value.filter(|share| (0.001..=1.0).contains(share)).ok_or_else(|| "expected percent".to_owned())
+    value
+        .filter(|share| (0.001..=1.0).contains(share))
+        .ok_or_else(|| "expected a percentage".to_owned())
 }
 
 fn duration(text: &str) -> Result<f64, String> {
-    seconds(text).ok().filter(|s| *s > 0.0).ok_or_else(|| "expected a duration, as 30s".to_owned())
+    seconds(text)
+        .ok()
+        .filter(|s| *s > 0.0)
+        .ok_or_else(|| "expected a duration, such as 30s".to_owned())
 }
 
 /// The outcome of a trial at one rate.
@@ -77,7 +82,7 @@ pub(crate) enum TrialOutcome {
     TooFew,
 }
 
-/// One trial.
+/// One run of the search at a fixed rate.
 #[derive(Clone, Debug, serde::Serialize)]
 struct Trial {
     number: usize,
@@ -96,14 +101,14 @@ struct Trial {
 pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
     let verified = &result.verification;
     if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0 {
-        return (TrialOutcome::Fail, "records lost, repeated, reordered or damaged".to_owned());
+        return (TrialOutcome::Fail, "records lost, duplicated, reordered or corrupt".to_owned());
     }
     let missed = result.objectives.iter().find(|objective| objective.outcome != "PASS");
     let growing = result.lag.groups.iter().find(|group| group.trend == "growing");
     let own = result.bottleneck.as_deref() == Some("generator");
     // A generator's delay makes latencies longer, never shorter: what passes with it passes without.
     if own && missed.is_none() && growing.is_none() && result.throughput.schedule_met >= RATE_MET {
-        return (TrialOutcome::Pass, "in spite of the generator's own delay".to_owned());
+        return (TrialOutcome::Pass, "passed despite generator delay".to_owned());
     }
     if own {
         return (TrialOutcome::Invalid, "the generator was the bottleneck".to_owned());
@@ -118,13 +123,13 @@ pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
     }
     if let Some(missed) = missed {
         if missed.outcome == "INCONCLUSIVE" && missed.found.is_some() {
-            let why = format!("{}: the generator's own delay may have cost it", missed.objective);
+            let why = format!("{}: possibly missed because of generator delay", missed.objective);
             return (TrialOutcome::Invalid, why);
         }
         if missed.outcome == "INCONCLUSIVE" {
             let why = format!(
-                "{} cannot be judged over {:.1} s, for there are too few records: raise --duration or --from, or ask \
-                 for a lower percentile",
+                "{} is inconclusive: there were too few records in {:.1} s; raise --duration or \
+                 --from, or use a lower percentile",
                 missed.objective, result.measured_s
             );
             return (TrialOutcome::TooFew, why);
@@ -141,7 +146,7 @@ pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
     }
 }
 
-/// Where the search stands: pure, so that it is tested without a cluster.
+/// The state of the search. It performs no I/O, so tests need no cluster.
 #[derive(Debug)]
 struct Search {
     passes: Vec<f64>,
@@ -274,7 +279,7 @@ impl Searching<'_> {
 
 pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus, Failure> {
     if args.run.rate_profile != crate::load::schedule::Profile::Constant {
-        return Err(Failure::usage("search looks for a constant rate: leave out --rate-profile"));
+        return Err(Failure::usage("search requires a constant rate; omit --rate-profile"));
     }
     // Flags that do not fit together are told before the first trial.
     with_flags(&args.run, &[])?;
@@ -350,7 +355,7 @@ fn report(
     };
     let above = search.failed.map(|(rate, said)| match said {
         TrialOutcome::Invalid | TrialOutcome::TooFew => {
-            format!("{}/s could not be judged: the cluster may do more", thousands(rate))
+            format!("{}/s was inconclusive, so the cluster may sustain more", thousands(rate))
         }
         _ => format!("{}/s failed", thousands(rate)),
     });
@@ -359,7 +364,7 @@ fn report(
             "{} records/s sustained ({} confirmations passed); {}",
             thousands(rate),
             args.confirm,
-            above.clone().unwrap_or_else(|| "nothing above it was tried".to_owned())
+            above.clone().unwrap_or_else(|| "no higher rate was tried".to_owned())
         ),
         None => {
             let best = search.passed().map_or("none passed".to_owned(), |rate| {
@@ -367,7 +372,7 @@ fn report(
             });
             let why = trials.last().map(|trial| trial.why.as_str()).unwrap_or_default();
             format!(
-                "no rate was confirmed under {}; {best}; at the end: {why}",
+                "no rate was confirmed under {}; {best}; last trial: {why}",
                 objectives.join(", ")
             )
         }
@@ -378,29 +383,14 @@ fn report(
         .map(|t| t.rate)
         .fold(f64::INFINITY, f64::min);
     let mixed = trials.iter().any(|t| t.said == TrialOutcome::Pass && t.rate > lowest_fail);
-    let note =
-        if mixed { " A rate passed above one that failed: the machine is noisy." } else { "" };
-    let head =
-        ["trial", "phase", "rate", "said", "acked/s", "produce p99 ms", "e2e p99 ms", "lag", "why"];
-    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
-    let rows: Vec<Vec<String>> = trials
-        .iter()
-        .map(|t| {
-            vec![
-                t.number.to_string(),
-                t.phase.to_owned(),
-                thousands(t.rate),
-                format!("{:?}", t.said),
-                thousands(t.achieved_per_s),
-                ms(t.produce_p99_ms),
-                ms(t.end_to_end_p99_ms),
-                t.max_lag_records.to_string(),
-                t.why.clone(),
-            ]
-        })
-        .collect();
+    let note = if mixed {
+        " The measurements are noisy: a rate passed although a lower one failed."
+    } else {
+        ""
+    };
+    let (head, rows) = trial_table(trials);
     let mut chart =
-        Chart::new("The knee: latency by offered rate", "records/s offered (log)", "p99 ms (log)");
+        Chart::new("Latency by offered rate", "records/s offered (log)", "p99 ms (log)");
     (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
     let points = |said: TrialOutcome| -> Vec<(f64, f64)> {
         let matching = trials.iter().filter(|t| t.said == said);
@@ -409,18 +399,20 @@ fn report(
     let drawn = [
         Line::new("passed", points(TrialOutcome::Pass)).dots(),
         Line::new("failed", points(TrialOutcome::Fail)).dots(),
-        Line::new("not judged", points(TrialOutcome::Invalid)).dots().hollow(),
+        Line::new("inconclusive", points(TrialOutcome::Invalid)).dots().hollow(),
     ];
     let shares: Vec<(&str, String)> = confirmed.map_or_else(Vec::new, |rate| {
         vec![
             ("records/s sustained", thousands(rate)),
-            ("80 % of it, to run at", thousands(rate * 0.8)),
-            ("half of it", thousands(rate * 0.5)),
+            ("recommended rate (80 %)", thousands(rate * 0.8)),
+            ("half of the sustained rate", thousands(rate * 0.5)),
         ]
     });
     let load = searching.last.as_ref().map(crate::report::text::load_line).unwrap_or_default();
     let body = format!(
-        "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; nothing lost</p><p class=\"lead\">load: {}</p>{}{}{}{}<p>Each trial has a directory of its own with everything that was measured. Rates between the confirmed and the failed one are not known.</p>",
+        "<h1>loadgen search</h1><p class=\"lead\">objective: {}; lag not growing; no data loss</p><p \
+         class=\"lead\">load: {}</p>{}{}{}{}<p>Each trial's measurements are in a subdirectory. \
+         Rates between the confirmed rate and the failed rate were not tested.</p>",
         crate::report::charts::escape(&objectives.join(", ")),
         crate::report::charts::escape(&load),
         html::verdict(confirmed.is_some(), &format!("{headline}.{note}")),
@@ -447,6 +439,39 @@ fn report(
     output.write("report.md", &format!("### loadgen search\n\n{lead}\n\n{table}"))?;
     crate::report::output::show(&format!("{}\n", printable(&summary)), output.dir());
     Ok(())
+}
+
+/// The column headings, and one row for each trial.
+fn trial_table(trials: &[Trial]) -> ([&'static str; 9], Vec<Vec<String>>) {
+    let head = [
+        "trial",
+        "phase",
+        "rate",
+        "result",
+        "acked/s",
+        "produce p99 ms",
+        "e2e p99 ms",
+        "lag",
+        "reason",
+    ];
+    let ms = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.3}"));
+    let rows: Vec<Vec<String>> = trials
+        .iter()
+        .map(|t| {
+            vec![
+                t.number.to_string(),
+                t.phase.to_owned(),
+                thousands(t.rate),
+                format!("{:?}", t.said),
+                thousands(t.achieved_per_s),
+                ms(t.produce_p99_ms),
+                ms(t.end_to_end_p99_ms),
+                t.max_lag_records.to_string(),
+                t.why.clone(),
+            ]
+        })
+        .collect();
+    (head, rows)
 }
 
 #[cfg(test)]

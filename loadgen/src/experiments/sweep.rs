@@ -18,14 +18,14 @@ use model::text::redacted;
 use runtime::random::Random;
 use std::str::FromStr;
 
-/// `loadgen sweep`.
+/// Options of `loadgen sweep`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SweepArgs {
-    /// An option and its values: partitions=1,3,6,12; values that hold commas are told apart by ';'
-    /// (repeatable: every combination is run)
+    /// An option and its values, such as partitions=1,3,6,12. Separate values that contain commas
+    /// with ';'. Repeat the flag to run every combination
     #[arg(long, required = true, value_name = "OPTION=V,V,..", help_heading = "Sweep")]
     pub(crate) vary: Vec<Vary>,
-    /// Runs of each combination; medians are shown
+    /// Number of runs per combination; the report shows medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100), help_heading = "Sweep")]
     pub(crate) repeat: u32,
     #[command(flatten)]
@@ -43,7 +43,7 @@ impl FromStr for Vary {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let usage = "expected OPTION=VALUE,VALUE,.. as partitions=1,3,6";
+        let usage = "expected OPTION=VALUE,VALUE,.. such as partitions=1,3,6";
         let (option, values) = text.split_once('=').ok_or(usage)?;
         let separator = if values.contains(';') { ';' } else { ',' };
         let values: Vec<String> =
@@ -293,7 +293,9 @@ fn report(args: &SweepArgs, points: &[Point], load: &str, output: &Output) -> Re
     output.write("sweep.json", &pretty(&json))?;
     let charts = draw(&labels(&args.vary), points);
     let body = format!(
-        "<h1>loadgen sweep</h1><p class=\"lead\">{}</p><p class=\"lead\">{} combinations x {}, in random order; an embedded broker is new for each. Latencies in ms, medians of the runs.</p>{charts}{}",
+        "<h1>loadgen sweep</h1><p class=\"lead\">{}</p><p class=\"lead\">{} combinations x {}, in \
+         random order; embedded brokers start empty for each run. Values are medians, and latencies \
+         are in ms.</p>{charts}{}",
         crate::report::charts::escape(load),
         points.len(),
         args.repeat,

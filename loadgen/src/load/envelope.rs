@@ -74,7 +74,7 @@ fn checksum(head: &[u8], covered: &[u8]) -> u32 {
     crc32c::checksum(&head[..36]) ^ crc32c::checksum(covered).rotate_left(1)
 }
 
-/// An envelope as it came, with what it vouches for.
+/// A received envelope, with the data that its checksum covers.
 pub(crate) struct Enveloped<'r> {
     pub(crate) envelope: Envelope,
     head: &'r [u8],

@@ -50,8 +50,8 @@ impl FromStr for Keys {
             _ => None,
         };
         parsed.ok_or_else(|| {
-            "expected none, sequential, fixed, uniform:N, zipf:N,S, lognormal:N,SIGMA or file:PATH (a \
-             key a line)"
+            "expected none, sequential, fixed, uniform:N, zipf:N,S, lognormal:N,SIGMA or file:PATH \
+             (one key per line)"
                 .to_owned()
         })
     }
@@ -78,7 +78,7 @@ impl Keys {
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let keys: Vec<Vec<u8>> = lines.map(<[u8]>::to_vec).collect();
         if keys.is_empty() {
-            return Err(format!("{path} has no line that is not empty"));
+            return Err(format!("{path} has no non-empty lines"));
         }
         Ok(Self::Sample { path: path.to_owned(), keys: Arc::new(keys) })
     }

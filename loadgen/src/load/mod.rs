@@ -90,7 +90,7 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     let (digits, by) = found.unwrap_or((text, 1.0));
     match digits.parse::<f64>() {
         Ok(value) if (0.0..=1e7).contains(&(value * by)) => Ok(value * by),
-        _ => Err("expected a duration, as 30s, 5m or 500ms".into()),
+        _ => Err("expected a duration, such as 30s, 5m or 500ms".into()),
     }
 }
 
@@ -157,7 +157,7 @@ impl std::fmt::Display for Warmup {
 }
 kept_as_text!(Warmup);
 
-/// Records or bytes per second, or as fast as it goes.
+/// A target rate in records or bytes per second, or unthrottled.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Rate {
     Max,
@@ -177,7 +177,8 @@ impl FromStr for Rate {
         match (value, bytes) {
             (Some(rate), Some(_)) => Ok(Self::Bytes(rate)),
             (Some(rate), None) => Ok(Self::Records(rate)),
-            (None, _) => Err("expected records per second, as 100000 or 100k; bytes per second, as 50MB; or max for as fast as it goes".into()),
+            (None, _) => Err("expected records per second (100000 or 100k), bytes per second (50MB), or max for an \
+                unthrottled rate".into()),
         }
     }
 }

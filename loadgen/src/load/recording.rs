@@ -62,19 +62,19 @@ impl Recording {
         let mut lines = text.lines().enumerate();
         if lines.next().map(|(_, line)| line) != Some(HEAD) {
             return Err(format!(
-                "{path}: no recording, as loadgen record makes them: the first line is not {HEAD}"
+                "{path} is not a recording from `loadgen record`: the first line is not {HEAD}"
             ));
         }
         let mut records = Vec::new();
         for (number, line) in lines {
             let read = recorded(line);
             records.push(read.ok_or_else(|| {
-                format!("{path}, line {}: {HEAD} is expected, not {line:?}", number + 1)
+                format!("{path}, line {}: expected {HEAD}, found {line:?}", number + 1)
             })?);
         }
         records.sort_by_key(|record| record.at_ms);
         let Some((first, last)) = records.first().zip(records.last()) else {
-            return Err(format!("{path}: there is no record in it"));
+            return Err(format!("{path} contains no records"));
         };
         let (first, span_ms) = (first.at_ms, (last.at_ms - first.at_ms) as f64);
         let mut at_s = Vec::with_capacity(records.len());

@@ -54,8 +54,9 @@ impl FromStr for Profile {
         };
         let parsed = parsed.filter(Self::plans_some);
         parsed.ok_or_else(|| {
-            "expected constant, ramp:FROM..TO, steps:RATE,RATE,.., burst:BASE,PEAK,ON,PERIOD (as \
-             burst:10k,50k,1s,10s) or diurnal:LOW..HIGH,PERIOD, in records per second, not all 0"
+            "expected constant, ramp:FROM..TO, steps:RATE,RATE,.., burst:BASE,PEAK,ON,PERIOD (such \
+             as burst:10k,50k,1s,10s) or diurnal:LOW..HIGH,PERIOD, in records per second, with at \
+             least one rate above 0"
                 .to_owned()
         })
     }
@@ -119,7 +120,7 @@ impl Profile {
     }
 }
 
-/// Whether records come evenly or by chance.
+/// The distribution of intervals between records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Arrivals {

@@ -76,9 +76,9 @@ impl FromStr for Sizes {
         };
         parsed.ok_or_else(|| {
             format!(
-                "expected bytes from {MIN_BYTES} to {MAX_BYTES}, as 1024 or 1Ki, uniform:100..2000, \
-                 lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S, weighted:256=60,1k=30,16k=10 or \
-                 file:PATH (the lengths of its lines)"
+                "expected a size in bytes from {MIN_BYTES} to {MAX_BYTES} (such as 1024 or 1Ki), \
+                 uniform:100..2000, lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S, \
+                 weighted:256=60,1k=30,16k=10 or file:PATH (uses the file's line lengths)"
             )
         })
     }
@@ -113,7 +113,7 @@ impl Sizes {
             })
             .collect();
         if sizes.is_empty() {
-            return Err(format!("{path} has no line that is not empty"));
+            return Err(format!("{path} has no non-empty lines"));
         }
         Ok(Self::Sample { path: path.to_owned(), sizes: Arc::new(sizes) })
     }

@@ -20,24 +20,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One run.
+/// The options of one run.
 #[derive(ClapArgs, Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Args {
-    /// Scenario: a TOML file of these options by the same names; flags win over it
+    /// TOML file that sets these options by name. Flags override it
     #[arg(long, value_name = "FILE", help_heading = "Scenario")]
     #[serde(skip)]
     pub(crate) scenario: Option<PathBuf>,
-    /// Workload file of the OpenMessaging Benchmark (YAML), read as options; flags win over it
+    /// OpenMessaging Benchmark workload file (YAML). Flags override it
     #[arg(long, value_name = "FILE", conflicts_with = "scenario", help_heading = "Scenario")]
     #[serde(skip)]
     pub(crate) workload: Option<PathBuf>,
-    /// Driver file of that benchmark's Kafka (YAML): brokers, replicas, settings of topics and clients
+    /// OpenMessaging Benchmark Kafka driver file (YAML) with brokers, replication factor, and topic
+    /// and client settings
     #[arg(long, value_name = "FILE", help_heading = "Scenario")]
     #[serde(skip)]
     pub(crate) driver: Option<PathBuf>,
 
-    /// Brokers to start from, HOST:PORT[,..]; without it an embedded broker is started
+    /// Bootstrap servers, HOST:PORT[,..]. If omitted, loadgen starts an embedded broker
     #[arg(
         long,
         env = "LOADGEN_BOOTSTRAP_SERVER",
@@ -45,35 +46,35 @@ pub(crate) struct Args {
         help_heading = "Cluster"
     )]
     pub(crate) bootstrap_server: Option<String>,
-    /// File of Kafka's client properties, for a cluster with TLS or SASL (security.protocol, ssl.*, sasl.*)
+    /// Kafka client properties file for TLS or SASL (security.protocol, ssl.*, sasl.*)
     #[arg(long, env = "LOADGEN_COMMAND_CONFIG", value_name = "FILE", help_heading = "Cluster")]
     #[serde(serialize_with = "file_of")]
     pub(crate) command_config: Option<CommandConfig>,
-    /// Topic; made if absent [default: loadgen-RUN, deleted afterwards]
+    /// Topic to use; created if it does not exist [default: loadgen-RUN, deleted afterwards]
     #[arg(long, help_heading = "Cluster")]
     pub(crate) topic: Option<String>,
-    /// Topics; with more than one, their names end in -0, -1, ..
+    /// Number of topics. With more than one, their names end in -0, -1 and so on
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Cluster")]
     pub(crate) topics: u32,
-    /// Partitions of each topic that is made
+    /// Number of partitions of each new topic
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100_000), help_heading = "Cluster")]
     pub(crate) partitions: i32,
-    /// Replicas of a topic that is made; -1: the broker's default
+    /// Replication factor of new topics. -1 uses the broker's default
     #[arg(long, default_value_t = -1, allow_negative_numbers = true, help_heading = "Cluster")]
     pub(crate) replication_factor: i16,
-    /// Setting of a topic that is made; an existing topic must have it already
+    /// Configuration of new topics. An existing topic must already have this value
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Cluster")]
     pub(crate) topic_config: Vec<String>,
-    /// Keep the topics and groups even if this run made them
+    /// Do not delete the topics and groups that this run created
     #[arg(long, help_heading = "Cluster")]
     pub(crate) keep_topic: bool,
-    /// Embedded brokers, that are their own controllers if there are several
+    /// Number of embedded brokers. Several brokers form a cluster and also act as its controllers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9), help_heading = "Cluster")]
     pub(crate) brokers: u32,
-    /// Where the embedded broker keeps its data [default: a temporary directory]
+    /// Data directory of the embedded broker [default: a temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Cluster")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Setting of the embedded broker, as `weir serve --help` lists them
+    /// Setting for the embedded broker; see `weir serve --help`
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Cluster")]
     pub(crate) broker_config: Vec<String>,
     /// I/O back end of loadgen and of the embedded broker. auto uses io_uring and falls back to
@@ -81,17 +82,18 @@ pub(crate) struct Args {
     #[arg(long, alias = "weir.io", env = io::VARIABLE, value_name = "auto|uring|epoll", help_heading = "Cluster")]
     #[serde(serialize_with = "io::serialize")]
     pub(crate) io: Option<IoChoice>,
-    /// Name in requests
+    /// Client ID sent in requests
     #[arg(long, default_value = "loadgen", help_heading = "Cluster")]
     pub(crate) client_id: String,
-    /// Every connection is replaced after about so long, as clients that come and go do; 0s: none
+    /// Reopen each connection at about this interval to simulate client churn. 0s disables this
     #[arg(long, default_value = "0s", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) reconnect_every: Duration,
-    /// Load machines that run `loadgen agent`, HOST:PORT[,..]; this process then only conducts
+    /// Machines that run `loadgen agent`, HOST:PORT[,..]. They generate the load, and this process
+    /// only coordinates them
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
     pub(crate) agents: Option<String>,
-    /// File with what only the load machines know, as they were given it (agent --secret)
+    /// File with the secret shared with the agents (agent --secret)
     #[arg(
         long,
         env = "LOADGEN_AGENTS_SECRET",
@@ -102,8 +104,8 @@ pub(crate) struct Args {
     #[serde(serialize_with = "secret_of")]
     pub(crate) agents_secret: Option<Secret>,
 
-    /// Records (100000, 100k) or bytes (50MB) per second over all producers; max: as fast as it goes
-    /// (then latency is not open-loop)
+    /// Total rate in records (100000, 100k) or bytes (50MB) per second. max sends unthrottled, in a
+    /// closed loop
     #[arg(
         long,
         visible_alias = "throughput",
@@ -112,41 +114,42 @@ pub(crate) struct Args {
         help_heading = "Load"
     )]
     pub(crate) rate: Rate,
-    /// How the rate moves over the measured time: constant, ramp:FROM..TO, steps:A,B,..,
-    /// burst:BASE,PEAK,ON,PERIOD or diurnal:LOW..HIGH,PERIOD, in records per second (instead of --rate)
+    /// Vary the rate during the measurement: constant, ramp:FROM..TO, steps:A,B,..,
+    /// burst:BASE,PEAK,ON,PERIOD or diurnal:LOW..HIGH,PERIOD, in records per second. Replaces
+    /// --rate
     #[arg(long, default_value = "constant", help_heading = "Load")]
     pub(crate) rate_profile: Profile,
-    /// Records come evenly, or by chance with that mean (as independent users do)
+    /// Send records at even intervals, or at random intervals with the same mean rate
     #[arg(long, value_enum, default_value = "constant", help_heading = "Load")]
     pub(crate) arrivals: Arrivals,
-    /// Bytes of each record's value: N, uniform:A..B, lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S,
-    /// weighted:256=60,1k=30 or file:PATH (the lengths of its lines)
+    /// Value size in bytes: N, uniform:A..B, lognormal:MEAN,SIGMA[,MAX], zipf:MIN..MAX,S,
+    /// weighted:256=60,1k=30 or file:PATH (uses the file's line lengths)
     #[arg(long, default_value = "1024", help_heading = "Load")]
     pub(crate) record_size: Sizes,
     /// Keys: none, sequential, fixed, uniform:N, zipf:N,S, lognormal:N,SIGMA or file:PATH
     #[arg(long, default_value = "none", help_heading = "Load")]
     pub(crate) key: Keys,
-    /// Bytes of each key
+    /// Key size in bytes
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=65_536), help_heading = "Load")]
     pub(crate) key_size: u32,
-    /// Headers of each record
+    /// Number of headers per record
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=32), value_name = "N", help_heading = "Load")]
     pub(crate) headers: u32,
-    /// Bytes of each header's value
+    /// Size of each header value in bytes
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u32).range(0..=65_536), value_name = "BYTES", help_heading = "Load")]
     pub(crate) header_size: u32,
-    /// Share of the records that have no value, as deletes in a compacted topic: 0 to 1
+    /// Fraction of records that are tombstones (null values), from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, value_name = "SHARE", help_heading = "Load")]
     pub(crate) tombstones: f64,
-    /// What values are filled with: random, text or file:PATH; or orders as json, avro or protobuf, which other programs
-    /// can read
+    /// Value contents: random, text or file:PATH, or sample orders encoded as json, avro or
+    /// protobuf
     #[arg(long, default_value = "random", help_heading = "Load")]
     pub(crate) payload: PayloadKind,
-    /// Share of a random payload that repeats, and so compresses away: 0 to 1
+    /// Fraction of a random payload that is compressible, from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, help_heading = "Load")]
     pub(crate) compressibility: f64,
-    /// Schema registry that is told the schema of json, avro or protobuf; values then begin with its id. A user stands in the
-    /// URL: https://USER:PASSWORD@HOST
+    /// Register the json, avro or protobuf schema at this URL and prefix values with its ID. To
+    /// authenticate, use https://USER:PASSWORD@HOST
     #[arg(
         long,
         env = "LOADGEN_SCHEMA_REGISTRY",
@@ -156,168 +159,180 @@ pub(crate) struct Args {
     )]
     #[serde(skip)]
     pub(crate) schema_registry: Option<String>,
-    /// Send what a topic was sent: its gaps, sizes and keys, as `loadgen record` kept them (instead of --rate, --record-size
-    /// and --key). It begins anew when it is over
+    /// Replay the timing, sizes and keys in a file from `loadgen record`, in a loop. Replaces
+    /// --rate, --record-size and --key
     #[arg(long, value_name = "FILE", help_heading = "Load")]
     pub(crate) replay: Option<Recording>,
-    /// Replay so many times as fast
+    /// Speed multiplier for --replay
     #[arg(long, default_value_t = 1.0, value_parser = parse_count, value_name = "TIMES", help_heading = "Load")]
     pub(crate) replay_speed: f64,
-    /// How long to measure, after the warm-up: 30s, 5m, 500ms
+    /// Duration of the measurement after warm-up, such as 30s, 5m or 500ms
     #[arg(long, default_value = "30s", value_parser = parse_duration, help_heading = "Load")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) duration: Duration,
     /// Stop after this many records instead of after --duration
     #[arg(long, value_name = "N", help_heading = "Load")]
     pub(crate) num_records: Option<u64>,
-    /// How long to run before measuring; auto: until rates and latencies have settled, 60s at most
+    /// Warm-up duration. auto waits up to 60s for throughput and latency to stabilize
     #[arg(long, default_value = "5s", help_heading = "Load")]
     pub(crate) warmup: Warmup,
-    /// How long to wait at the end until everything is consumed
+    /// Maximum time to wait for consumers to catch up after the load ends
     #[arg(long, default_value = "30s", value_parser = parse_duration, help_heading = "Load")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) drain_timeout: Duration,
-    /// Of schedule, sizes, keys and payloads [default: random, reported]
+    /// Random seed for the schedule, sizes, keys and payloads [default: random, shown in the
+    /// report]
     #[arg(long, help_heading = "Load")]
     pub(crate) seed: Option<u64>,
 
-    /// Producing connections [default: the smaller of cores and partitions]
+    /// Number of producers [default: the smaller of cores and partitions]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), help_heading = "Producers")]
     pub(crate) producers: Option<u32>,
-    /// When a send counts as done
+    /// Acknowledgements that the producer requires
     #[arg(long, value_enum, default_value = "all", help_heading = "Producers")]
     pub(crate) acks: Acks,
-    /// A batch that is sent again is stored once (KIP-98); needs --acks all and at most 5 requests in
-    /// flight
+    /// Use idempotent producers, so that retries create no duplicates. Requires --acks all and
+    /// --max-in-flight 5 or less
     #[arg(long, help_heading = "Producers")]
     pub(crate) enable_idempotence: bool,
-    /// Records are sent in transactions, each committed after so long (KIP-98); 0: without. Consumers see them by
+    /// Send records in transactions of this duration. 0 disables transactions. See also
     /// --isolation-level
     #[arg(long, default_value_t = 0, value_name = "MS", help_heading = "Producers")]
     pub(crate) transaction_duration_ms: u64,
-    /// What the transactional ids begin with, where a cluster allows only some [default: loadgen-RUN]
+    /// Prefix of the transactional IDs, for clusters whose ACLs restrict them [default:
+    /// loadgen-RUN]
     #[arg(long, value_name = "PREFIX", help_heading = "Producers")]
     pub(crate) transactional_id: Option<String>,
-    /// Share of the transactions that are aborted: 0 to 1
+    /// Fraction of transactions to abort, from 0 to 1
     #[arg(long, default_value_t = 0.0, value_parser = parse_share, value_name = "SHARE", help_heading = "Producers")]
+    #[arg(visible_alias = "abort-ratio")]
     pub(crate) abort_share: f64,
     /// How long a batch waits for more records, in milliseconds; fractions allowed
     #[arg(long, default_value_t = 1.0, value_parser = parse_linger, help_heading = "Producers")]
     pub(crate) linger_ms: f64,
-    /// A batch is sent once it has this many bytes
+    /// Batch size in bytes at which a batch is sent
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u32).range(1..=16_777_216), help_heading = "Producers")]
     pub(crate) batch_size: u32,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = parse_codec, help_heading = "Producers")]
     #[serde(serialize_with = "codec_name")]
     pub(crate) compression_type: Compression,
-    /// Where records go: round-robin, sticky (a batch to one partition, the next to another) or
-    /// murmur2 (by key, as the Java client) [default: murmur2 with keys, else sticky]
+    /// Partitioner: round-robin, sticky (switches partition after each batch) or murmur2 (hashes
+    /// the key like the Java client) [default: murmur2 with keys, else sticky]
     #[arg(long, value_enum, help_heading = "Producers")]
     pub(crate) partitioner: Option<Partitioner>,
-    /// Requests in flight per connection
+    /// Maximum number of in-flight requests per connection
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Producers")]
     pub(crate) max_in_flight: u32,
-    /// Bytes of batches a producer holds before it falls behind its schedule
+    /// Buffer size per producer in bytes. A producer with a full buffer falls behind its schedule
     #[arg(long, default_value_t = 33_554_432, help_heading = "Producers")]
     pub(crate) buffer_memory: u64,
-    /// A connection whose oldest request waits longer is given up
+    /// Close a connection if a request gets no response within this time
     #[arg(long, default_value_t = 30_000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Producers")]
     pub(crate) request_timeout_ms: u64,
-    /// How long a batch that may yet succeed is sent again; 0: never. Without idempotence that can
-    /// repeat or reorder records; the report tells such apart
+    /// Time limit for retrying a batch. 0 disables retries. Without idempotence, retries can
+    /// duplicate or reorder records, which the report counts separately
     #[arg(long, default_value_t = 120_000, help_heading = "Producers")]
     pub(crate) delivery_timeout_ms: u64,
 
-    /// Members of each consumer group; 0: do not consume [default: as --producers]
+    /// Number of consumers per group. 0 disables consuming [default: same as --producers]
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=100_000), help_heading = "Consumers")]
     pub(crate) consumers: Option<u32>,
-    /// Consumer groups; each reads and verifies everything
+    /// Number of consumer groups. Each group consumes and verifies every record
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Consumers")]
     pub(crate) groups: u32,
-    /// Members come one after the other until half-time, and leave one after the other after it
+    /// Add consumers one by one in the first half of the run, and remove them in the second half
     #[arg(long, help_heading = "Consumers")]
     pub(crate) scale_consumers: bool,
-    /// How many of the groups come late
+    /// Number of groups that start late
     #[arg(long, default_value_t = 0, help_heading = "Consumers")]
     pub(crate) late_groups: u32,
-    /// When late groups come, counted from the first record
+    /// Start delay of late groups, measured from the first record
     #[arg(long, default_value = "10s", value_parser = parse_duration, help_heading = "Consumers")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) late_after: Duration,
-    /// Where late groups begin: at the start of the run (a replay), or at what is new
+    /// Whether late groups start at the run's first record or at the log end
     #[arg(long, value_enum, default_value = "earliest", help_heading = "Consumers")]
     pub(crate) auto_offset_reset: OffsetReset,
-    /// Time that a member takes for each record, one after the other: 0, 50us, 1ms
+    /// Simulated processing time per record, such as 0, 50us or 1ms
     #[arg(long, default_value = "0", value_parser = parse_delay, help_heading = "Consumers")]
     #[serde(serialize_with = "delay_text")]
     pub(crate) consumer_delay: Duration,
-    /// Records per second that each member works off at most, as 5k (instead of --consumer-delay)
+    /// Maximum records per second for each consumer, such as 5k. Replaces --consumer-delay
     #[arg(long, value_parser = parse_count, help_heading = "Consumers")]
     pub(crate) consume_rate: Option<f64>,
-    /// Let so many bytes pile up unread in the measured time, as 10GB, before the groups begin to read; the report tells how
-    /// long they took to catch up
+    /// Pause consumers until this many bytes, such as 10GB, have accumulated during the
+    /// measurement, then measure how long they take to catch up
     #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
     pub(crate) backlog: f64,
-    /// What groups speak: the classic protocol; the consumer protocol of Kafka 4, in which the broker assigns partitions
-    /// and says how often members come; or that of share groups, whose members acknowledge record by record
+    /// Group protocol: classic, consumer (KIP-848, broker-side assignment) or share (KIP-932,
+    /// per-record acknowledgement)
     #[arg(long, value_enum, default_value_t = GroupProtocol::Classic, value_name = "PROTOCOL", help_heading = "Consumers")]
     pub(crate) group_protocol: GroupProtocol,
-    /// A member not heard of for this long is out of its group
+    /// The coordinator removes a consumer that sends no heartbeat within this time
     #[arg(long, default_value_t = 45_000, value_parser = clap::value_parser!(i32).range(1..), help_heading = "Consumers")]
     pub(crate) session_timeout_ms: i32,
-    /// How often members are heard of, and hear of a rebalance
+    /// Interval between consumer heartbeats
     #[arg(long, default_value_t = 3000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Consumers")]
     pub(crate) heartbeat_interval_ms: u64,
-    /// How long a rebalance waits for members
+    /// Maximum time that a rebalance waits for consumers to rejoin
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(i32).range(1..), help_heading = "Consumers")]
     pub(crate) max_poll_interval_ms: i32,
-    /// How often positions are committed; also at each rebalance and at the end
+    /// Interval between offset commits. Consumers also commit at each rebalance and at the end
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Consumers")]
     pub(crate) auto_commit_interval_ms: u64,
-    /// What consumers see: read_uncommitted, or with read_committed only what no open or aborted
-    /// transaction holds
+    /// Consumer isolation level. read_committed hides records of open and aborted transactions
     #[arg(long, value_enum, default_value = "read_uncommitted", help_heading = "Consumers")]
     pub(crate) isolation_level: Isolation,
-    /// A fetch is answered once it has this many bytes
+    /// Minimum number of bytes that the broker collects for a fetch response
     #[arg(long, default_value_t = 1, help_heading = "Consumers")]
     pub(crate) fetch_min_bytes: i32,
-    /// A fetch is answered after this long in any case
+    /// Maximum time that the broker waits for --fetch-min-bytes
     #[arg(long, default_value_t = 500, help_heading = "Consumers")]
     pub(crate) fetch_max_wait_ms: i32,
-    /// Most bytes of one partition in a fetch
+    /// Maximum bytes per partition in a fetch response
     #[arg(long, default_value_t = 1_048_576, help_heading = "Consumers")]
     pub(crate) max_partition_fetch_bytes: i32,
 
-    /// How often end offsets, positions and commits are compared
+    /// Interval between consumer lag samples
     #[arg(long, default_value = "1s", value_parser = parse_duration, help_heading = "Measurement")]
     #[serde(serialize_with = "duration_text")]
     pub(crate) lag_interval: Duration,
-    /// Check each record's checksum besides its number and order
+    /// Checks to apply to each consumed record
     #[arg(long, value_enum, default_value = "full", help_heading = "Measurement")]
     pub(crate) verify: Verify,
-    /// Read all partitions once more in the end, to find what was lost after it was consumed; a run with --fault does that anyway
+    /// Reread all partitions after the run to detect records lost after they were consumed. Implied
+    /// by --fault
     #[arg(long, help_heading = "Measurement")]
+    #[arg(visible_alias = "reread")]
     pub(crate) read_again: bool,
-    /// Do not time records (to see what timing costs): no latencies, no lateness
+    /// Disable latency measurement, to determine its overhead
     #[arg(long, help_heading = "Measurement")]
     pub(crate) without_timing: bool,
-    /// Process whose CPU and memory to report as the broker's, when it runs on this machine
+    /// Process ID of a local broker whose CPU and memory usage to report
     #[arg(long, value_name = "PID", help_heading = "Measurement")]
     pub(crate) broker_pid: Option<u32>,
-    /// Where Weir tells Prometheus (its weir.metrics.listen): the report then shows how long each stage
-    /// took within the broker. The embedded one is asked anyway
+    /// Metrics address of a Weir broker (weir.metrics.listen), to report the latency of each
+    /// request stage. Automatic for the embedded broker
     #[arg(long, value_name = "HOST:PORT", help_heading = "Measurement")]
     pub(crate) broker_metrics: Option<String>,
 
-    /// Trouble to make, counted from the measured time's start: kill@20s[+DOWN] (kill -9 of the
-    /// embedded broker, up again after 1 s), pause@20s[+LONG] (also of --broker-pid), exec@20s=COMMAND;
-    /// of several embedded brokers the one that leads most, or kill-controller@20s, pause-controller@20s;
-    /// wipe@20s: killed, and its disk is lost; partition@20s[+LONG]: cut off from the others, and not from its clients;
-    /// power-cut@20s: all brokers at once, with what is only in memory
+    /// Inject a fault at a time after the start of the measurement, such as kill@20s (repeatable)
+    ///
+    /// kill@20s[+DURATION] kills an embedded broker with SIGKILL and restarts it, by default after
+    /// 1 s. pause@20s[+DURATION] suspends it, and also works with --broker-pid. wipe@20s kills it
+    /// and deletes its data. partition@20s[+DURATION] isolates it from other brokers but not from
+    /// clients.
+    ///
+    /// These faults affect the broker that leads the most partitions. kill-controller,
+    /// pause-controller and partition-controller affect the active controller.
+    ///
+    /// power-cut@20s kills all brokers and discards data that is only in memory. exec@20s=COMMAND
+    /// runs a command.
     #[arg(long, value_name = "FAULT", help_heading = "Faults and objectives")]
     pub(crate) fault: Vec<Fault>,
-    /// Objective, as 'e2e.p99<=25ms', 'rate>=99%', 'lag.max<100k', 'lost==0' (repeatable)
+    /// Objective to check, such as 'e2e.p99<=25ms', 'rate>=99%', 'lag.max<100k' or 'lost==0'
+    /// (repeatable)
     #[arg(long, value_name = "OBJECTIVE", help_heading = "Faults and objectives")]
     pub(crate) assert: Vec<Assertion>,
 
@@ -325,26 +340,26 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR", help_heading = "Output")]
     #[serde(skip)]
     pub(crate) output: Option<PathBuf>,
-    /// A word on this run for its report, as KEY=VALUE (repeatable)
+    /// Label for the report, in the form KEY=VALUE (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting, help_heading = "Output")]
     pub(crate) tag: Vec<String>,
-    /// Also write the OpenMessaging Benchmark's JSON
+    /// Also write the result in the OpenMessaging Benchmark's JSON format
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     pub(crate) omb_json: bool,
-    /// Tell Prometheus on this address how the run goes
+    /// Serve Prometheus metrics on this address during the run
     #[arg(long, value_name = "HOST:PORT", help_heading = "Output")]
     #[serde(skip)]
     pub(crate) metrics_listen: Option<String>,
-    /// Say what would be done, and do nothing
+    /// Print a summary of the run without starting it
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     pub(crate) dry_run: bool,
-    /// Fill the terminal with how the run goes, instead of a line a second
+    /// Show a full-screen dashboard instead of one progress line per second
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     pub(crate) full_screen: bool,
-    /// Show no progress
+    /// Do not print progress
     #[arg(long, help_heading = "Output")]
     #[serde(skip)]
     pub(crate) quiet: bool,
@@ -356,7 +371,7 @@ pub(crate) struct Args {
 pub(crate) enum GroupProtocol {
     Classic,
     Consumer,
-    /// Share groups: members work on the records of all partitions as on a queue, and acknowledge each
+    /// Share groups: consumers process all partitions as a queue and acknowledge each record
     Share,
 }
 
@@ -411,9 +426,9 @@ pub(crate) enum OffsetReset {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Verify {
-    /// Number, order and checksum
+    /// Check sequence numbers, order and checksums
     Full,
-    /// Number and order
+    /// Check sequence numbers and order
     Sequence,
 }
 
@@ -526,14 +541,13 @@ impl Args {
         let seconds = (self.warmup.longest() + self.duration).as_secs_f64();
         let size = self.record_bytes();
         let load = match self.plan() {
-            None => "as many records as the cluster takes (closed loop)".to_owned(),
+            None => "unthrottled (closed loop)".to_owned(),
             Some(plan) => {
                 let records = self.num_records.map_or_else(|| plan.records(seconds), |n| n as f64);
                 format!("{} records, {:.1} MB", thousands(records), records * size / 1e6)
             }
         };
-        let cluster =
-            self.bootstrap_server.as_deref().unwrap_or("a broker of its own, started for this run");
+        let cluster = self.bootstrap_server.as_deref().unwrap_or("an embedded broker");
         let cluster = redacted(cluster);
         let faults: Vec<String> =
             self.fault.iter().map(|fault| redacted(&fault.to_string())).collect();
@@ -542,9 +556,9 @@ impl Args {
             if texts.is_empty() { "none".to_owned() } else { texts.join(", ") }
         };
         format!(
-            "cluster     {cluster}\nload        {load}, by {} producers\nread by     {} groups of {} members\n\
-             topics      {} of {} partitions\ntime        {} of warm-up, {:?} measured, up to {:?} of drain\n\
-             faults      {}\nobjectives  {}\n",
+            "cluster     {cluster}\nload        {load}, from {} producers\nconsumers   {} groups of \
+             {} members\ntopics      {} with {} partitions each\ntime        {} of warm-up, {:?} \
+             measured, up to {:?} of drain\nfaults      {}\nobjectives  {}\n",
             self.producer_count(),
             self.groups,
             self.consumer_count(),
@@ -562,10 +576,12 @@ impl Args {
     pub(crate) fn check(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
         if self.partitioner == Some(Partitioner::Murmur2) && !self.has_keys() {
-            return wrong("--partitioner murmur2 needs keys: give --key, as uniform:1000000");
+            return wrong(
+                "--partitioner murmur2 requires keys; set --key, such as uniform:1000000",
+            );
         }
         if self.late_groups > self.groups {
-            return wrong("--late-groups is larger than --groups: at most all groups come late");
+            return wrong("--late-groups must not exceed --groups");
         }
         if self.consumer_count() == 0 && (self.late_groups > 0 || self.scale_consumers) {
             return wrong(
@@ -574,30 +590,27 @@ impl Args {
         }
         self.check_records()?;
         if self.consume_rate.is_some() && !self.consumer_delay.is_zero() {
-            return wrong(
-                "--consume-rate and --consumer-delay say the same thing: give one of them",
-            );
+            return wrong("--consume-rate and --consumer-delay cannot be used together");
         }
         let uneven = self.replay.is_some() || self.rate_profile != Profile::Constant;
         if self.warmup == Warmup::Auto && uneven {
             return wrong(
-                "--warmup auto waits until nothing changes any more, and with --replay or --rate-profile something does: \
-                 give a time",
+                "--warmup auto requires a constant load; with --replay or --rate-profile, set a \
+                 warm-up duration",
             );
         }
         if self.backlog > 0.0
             && (self.consumer_count() == 0 || self.late_groups > 0 || self.scale_consumers)
         {
             return wrong(
-                "--backlog needs consumers that are all there from the start: without --consumers 0, --late-groups and \
-                 --scale-consumers",
+                "--backlog cannot be used with --consumers 0, --late-groups or --scale-consumers",
             );
         }
         if self.compressibility > 0.0 && self.payload != PayloadKind::Random {
-            return wrong("--compressibility is of random payloads: leave out --payload");
+            return wrong("--compressibility applies only to random payloads; omit --payload");
         }
         if self.duration < Duration::from_millis(10) {
-            return wrong("--duration is too short to measure anything: give at least 10ms");
+            return wrong("--duration must be at least 10ms");
         }
         self.check_cluster()?;
         for assertion in &self.assert {
@@ -622,7 +635,8 @@ impl Args {
         let killed = self.fault.iter().any(|fault| fault.needs_embedded());
         if killed && self.bootstrap_server.is_some() {
             return wrong(
-                "--fault kill, partition and power-cut are for embedded brokers; for a cluster of yours use exec@20s=COMMAND",
+                "--fault kill, partition and power-cut require embedded brokers; for an external \
+                 cluster, use exec@20s=COMMAND",
             );
         }
         let paused = self.fault.iter().any(|fault| fault.needs_process());
@@ -631,29 +645,33 @@ impl Args {
         }
         if self.bootstrap_server.is_some() && !self.broker_config.is_empty() {
             return wrong(
-                "--broker-config is for the embedded broker, but --bootstrap-server is given",
+                "--broker-config applies to the embedded broker and cannot be used with \
+                 --bootstrap-server",
             );
         }
         if self.bootstrap_server.is_some() && self.brokers > 1 {
-            return wrong("--brokers is of the embedded cluster, but --bootstrap-server is given");
+            return wrong(
+                "--brokers applies to the embedded cluster and cannot be used with --bootstrap-server",
+            );
         }
         if self.fault.iter().any(|fault| fault.wipes()) && self.brokers < 3 {
-            return wrong("--fault wipe loses all records of a single copy: give --brokers 3");
+            return wrong("--fault wipe would delete the only replica; use --brokers 3");
         }
         if self.fault.iter().any(Fault::cuts) && self.brokers < 3 {
-            return wrong("--fault partition cuts a broker off from others: give --brokers 3");
+            return wrong("--fault partition requires several brokers; use --brokers 3");
         }
         if self.bootstrap_server.is_none() && self.command_config.is_some() {
-            return wrong("--command-config is for a cluster of yours: give --bootstrap-server");
+            return wrong("--command-config requires --bootstrap-server");
         }
         if self.fault.iter().any(|fault| fault.at() >= self.duration) {
             return wrong(
-                "a --fault comes after the end: it counts from the measured time's start",
+                "a --fault is scheduled after the run ends; fault times count from the start of the \
+                 measurement",
             );
         }
         faults::check_order(&self.fault, self.duration)?;
         if self.agents.is_some() && self.bootstrap_server.is_none() {
-            return wrong("--agents need a broker they can reach: give --bootstrap-server");
+            return wrong("--agents requires a --bootstrap-server that the agents can reach");
         }
         Ok(())
     }
@@ -667,25 +685,21 @@ impl Args {
             );
         }
         if self.read_again && self.consumer_count() == 0 {
-            return wrong(
-                "--read-again verifies records, and with --consumers 0 none are: give a consumer",
-            );
+            return wrong("--reread (--read-again) needs consumers, but --consumers is 0");
         }
         if !self.is_transactional() && (self.abort_share > 0.0 || self.transactional_id.is_some()) {
             return wrong(
-                "--abort-share and --transactional-id are of transactions: give --transaction-duration-ms, as 1000",
+                "--abort-ratio (--abort-share) and --transactional-id require --transaction-duration-ms",
             );
         }
         if self.tombstones > 0.0 && !self.has_keys() {
-            return wrong(
-                "--tombstones need keys, to say what is deleted: give --key, as uniform:1000000",
-            );
+            return wrong("--tombstones requires keys; set --key, such as uniform:1000000");
         }
         if self.schema_registry.is_some() && !matches!(self.payload, PayloadKind::Document(_)) {
-            return wrong("--schema-registry is for --payload json, avro or protobuf");
+            return wrong("--schema-registry requires --payload json, avro or protobuf");
         }
         if self.replay.is_some() && self.arrivals != Arrivals::Constant {
-            return wrong("--replay has arrivals of its own: leave out --arrivals");
+            return wrong("--replay uses the recorded timing; omit --arrivals");
         }
         Ok(())
     }
@@ -711,17 +725,17 @@ fn parse_linger(text: &str) -> Result<f64, String> {
 
 fn parse_bytes(text: &str) -> Result<f64, String> {
     let parsed = number(text.strip_suffix('B').unwrap_or(text));
-    parsed.ok_or_else(|| "expected bytes, as 10GB or 500MB".to_owned())
+    parsed.ok_or_else(|| "expected bytes, such as 10GB or 500MB".to_owned())
 }
 
 fn parse_count(text: &str) -> Result<f64, String> {
     let parsed = number(text).filter(|count| *count > 0.0);
-    parsed.ok_or_else(|| "expected a number above 0, as 5000 or 5k".to_owned())
+    parsed.ok_or_else(|| "expected a number above 0, such as 5000 or 5k".to_owned())
 }
 
 fn parse_share(text: &str) -> Result<f64, String> {
     let parsed = number(text).filter(|share| *share <= 1.0);
-    parsed.ok_or_else(|| "expected a share from 0 to 1".to_owned())
+    parsed.ok_or_else(|| "expected a fraction from 0 to 1".to_owned())
 }
 
 fn parse_setting(text: &str) -> Result<String, String> {

@@ -16,7 +16,7 @@ pub(crate) enum FaultTarget {
     Controller,
 }
 
-/// What is done.
+/// The kind of fault to inject.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// kill -9 of an embedded broker, started again afterwards on the same data.
@@ -33,7 +33,7 @@ pub(crate) enum Action {
     Exec(String),
 }
 
-/// When what is done, counted from the start of the measured time.
+/// A fault and its time, relative to the start of the measurement.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Fault {
     pub(crate) action: Action,
@@ -138,12 +138,12 @@ pub(crate) fn check_order(faults: &[Fault], duration: Duration) -> Result<(), St
     faults.sort_by_key(|fault| fault.at);
     if let Some([first, next]) = faults.windows(2).find(|pair| pair[1].at < pair[0].end()) {
         return Err(format!(
-            "--fault {next} would begin during {first}: faults are made one after the other; give it a later time"
+            "--fault {next} would start during {first}; faults must not overlap, so schedule it later"
         ));
     }
     match faults.last().filter(|last| last.end() > duration) {
         Some(last) => {
-            Err(format!("--fault {last} would outlast the load: give a longer --duration"))
+            Err(format!("--fault {last} would outlast the load; use a longer --duration"))
         }
         None => Ok(()),
     }

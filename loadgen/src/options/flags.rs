@@ -68,7 +68,7 @@ mod tests {
             ("--fault kill@5s --bootstrap-server x:1", "--fault"),
             ("--fault kill@50s", "--fault"),
             ("--duration 4s --fault pause@3s+20s", "longer --duration"),
-            ("--fault pause@1200ms --fault kill@1s", "one after the other"),
+            ("--fault pause@1200ms --fault kill@1s", "must not overlap"),
             ("--acks 0 --fault pause@1s --assert outage.max<=1s", "--acks"),
             ("--consumers 0 --assert e2e.p99<=5ms", "--consumers"),
             ("--acks 0 --assert produce.p99<=5ms", "--acks"),

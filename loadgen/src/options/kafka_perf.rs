@@ -10,27 +10,27 @@ pub(crate) struct KafkaPerfArgs {
     pub(crate) tool: Tool,
 }
 
-/// Each takes the arguments of Kafka's tool, and prints as it does.
+/// The emulated Kafka tools.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Tool {
-    /// As kafka-producer-perf-test
+    /// Emulate kafka-producer-perf-test
     Producer(ProducerPerf),
-    /// As kafka-consumer-perf-test
+    /// Emulate kafka-consumer-perf-test
     Consumer(ConsumerPerf),
-    /// As kafka-e2e-latency
+    /// Emulate kafka-e2e-latency
     E2e(EndToEndPerf),
 }
 
-/// Which cluster, and with which properties.
+/// Connection options that the tools share.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Connected {
-    /// Brokers to start from
+    /// Bootstrap servers
     #[arg(long, visible_alias = "broker-list", value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
-    /// File of client properties, security included
+    /// Client properties file, including security settings
     #[arg(long, visible_aliases = ["producer.config", "consumer.config"], value_name = "FILE")]
     command_config: Option<PathBuf>,
-    /// Client properties, as acks=1
+    /// Client properties, such as acks=1
     #[arg(long, visible_aliases = ["producer-props", "producer-property"], num_args = 1.., value_name = "KEY=VALUE")]
     command_property: Vec<String>,
 }
@@ -43,20 +43,20 @@ pub(crate) struct ProducerPerf {
     topic: String,
     #[arg(long)]
     num_records: u64,
-    /// Bytes of each record
+    /// Record size in bytes
     #[arg(long, conflicts_with = "payload_file", required_unless_present = "payload_file")]
     record_size: Option<u32>,
-    /// File whose lines are sent, by chance
+    /// File from which lines are chosen at random as payloads
     #[arg(long)]
     payload_file: Option<PathBuf>,
-    /// Records per second; -1: as fast as it goes
+    /// Records per second. -1 disables throttling
     #[arg(long, allow_negative_numbers = true)]
     throughput: String,
     #[arg(long)]
     transactional_id: Option<String>,
     #[arg(long)]
     transaction_duration_ms: Option<u64>,
-    /// Taken, and means nothing here: there is a whole report
+    /// Ignored; loadgen always writes a full report
     #[arg(long)]
     print_metrics: bool,
 }
@@ -67,31 +67,31 @@ pub(crate) struct ConsumerPerf {
     pub(crate) connected: Connected,
     #[arg(long)]
     pub(crate) topic: String,
-    /// Stop after so many records
+    /// Number of records to consume
     #[arg(long, visible_alias = "num-records")]
     pub(crate) messages: u64,
-    /// Give up after so long without a record, in ms
+    /// Stop if no record arrives for this many milliseconds
     #[arg(long, default_value_t = 10_000)]
     pub(crate) timeout: u64,
-    /// Begin at the end of the topic, not at its start
+    /// Start at the latest offset instead of the earliest
     #[arg(long)]
     pub(crate) from_latest: bool,
-    /// Most bytes of one partition in a fetch
+    /// Maximum bytes per partition in a fetch response
     #[arg(long, default_value_t = 1_048_576)]
     fetch_size: u32,
     #[arg(long)]
     pub(crate) hide_header: bool,
-    /// Taken, and means nothing here: the group is made for this run
+    /// Ignored; loadgen creates a group for each run
     #[arg(long)]
     group: Option<String>,
-    /// Taken, and means nothing here
+    /// Ignored; accepted for compatibility
     #[arg(long)]
     print_metrics: bool,
 }
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct EndToEndPerf {
-    /// HOST:PORT TOPIC RECORDS ACKS BYTES [PROPERTIES], as the tool takes them
+    /// Positional arguments of Kafka's tool: HOST:PORT TOPIC RECORDS ACKS BYTES [PROPERTIES]
     #[arg(required = true, num_args = 5..=6, value_name = "ARGUMENT")]
     arguments: Vec<String>,
 }
@@ -115,8 +115,7 @@ impl Connected {
         match flags.iter().any(|flag| flag.starts_with("--bootstrap-server=")) {
             true => Ok(flags),
             false => {
-                Err("--bootstrap-server HOST:PORT is expected, or the property bootstrap.servers"
-                    .to_owned())
+                Err("set --bootstrap-server HOST:PORT or the property bootstrap.servers".to_owned())
             }
         }
     }
@@ -164,12 +163,12 @@ impl ConsumerPerf {
 impl EndToEndPerf {
     pub(crate) fn flags(&self) -> Result<Vec<String>, String> {
         let [servers, topic, records, acks, bytes, properties @ ..] = &self.arguments[..] else {
-            return Err("HOST:PORT TOPIC RECORDS ACKS BYTES [PROPERTIES] are expected".to_owned());
+            return Err("expected HOST:PORT TOPIC RECORDS ACKS BYTES [PROPERTIES]".to_owned());
         };
         let count: u64 =
-            records.parse().map_err(|_| format!("{records}: a number of records is expected"))?;
+            records.parse().map_err(|_| format!("{records}: expected a number of records"))?;
         let size: u32 =
-            bytes.parse().map_err(|_| format!("{bytes}: bytes of a record are expected"))?;
+            bytes.parse().map_err(|_| format!("{bytes}: expected a record size in bytes"))?;
         let connected = Connected {
             bootstrap_server: Some(servers.clone()),
             command_config: properties.first().map(PathBuf::from),

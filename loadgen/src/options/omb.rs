@@ -31,7 +31,7 @@ fn fields_of(text: &str) -> Result<Fields, String> {
 }
 
 fn unknown_field(name: &str, remedy: &str) -> String {
-    format!("the field {} has no counterpart here: {remedy}", redacted(name))
+    format!("the field {} is not supported: {remedy}", redacted(name))
 }
 
 fn text_of(value: &Value) -> String {
@@ -49,7 +49,7 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Read, 
     let mut notes = Vec::new();
     for (name, value) in &fields {
         let value = text_of(value);
-        let count = || value.parse::<f64>().map_err(|_| format!("{name}: {value} is no number"));
+        let count = || value.parse::<f64>().map_err(|_| format!("{name}: {value} is not a number"));
         match name.as_str() {
             "topics" => flag("topics", value),
             "partitionsPerTopic" => flag("partitions", value),
@@ -57,7 +57,10 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Read, 
                 let size = count()?;
                 flag("record-size", size.max(VALUE_BYTES_MIN).to_string());
                 if size < VALUE_BYTES_MIN {
-                    notes.push(format!("messageSize {size} became {VALUE_BYTES_MIN}: each record carries its number and checksum"));
+                    notes.push(format!(
+                        "messageSize {size} was raised to {VALUE_BYTES_MIN} to fit the sequence \
+                        number and checksum"
+                    ));
                 }
             }
             // Consumers stand for each topic there, for the whole group here.
@@ -71,7 +74,8 @@ pub(crate) fn workload(text: &str, path: &Path, searches: bool) -> Result<Read, 
             "producerRate" if searches => {}
             "producerRate" => {
                 flag("rate", "max".to_owned());
-                notes.push("producerRate 0 became --rate max; loadgen search --workload FILE finds the highest sustainable rate".to_owned());
+                notes.push("producerRate 0 is treated as --rate max; loadgen search --workload FILE finds \
+                    the highest sustainable rate".to_owned());
             }
             "testDurationMinutes" => flag("duration", format!("{value}m")),
             "warmupDurationMinutes" => flag("warmup", format!("{value}m")),
@@ -117,11 +121,11 @@ fn keys(
     match distributor {
         "NO_KEY" => return Ok(Vec::new()),
         "KEY_ROUND_ROBIN" => notes.push(
-            "keyDistributor KEY_ROUND_ROBIN: the 10,000 keys come by chance, not in turn"
+            "keyDistributor KEY_ROUND_ROBIN: loadgen picks the 10,000 keys at random instead of in turn"
                 .to_owned(),
         ),
         "RANDOM_NANO" => {}
-        other => return Err(format!("keyDistributor {other} is not known")),
+        other => return Err(format!("unknown keyDistributor {other}")),
     }
     Ok(vec![("key", "uniform:10000"), ("key-size", "10")])
 }
@@ -132,7 +136,9 @@ fn payload(workload: &Path, name: &str) -> Result<PathBuf, String> {
     let above = beside.parent().unwrap_or(Path::new(".."));
     let tried = [beside.join(name), above.join(name), PathBuf::from(name)];
     let found = tried.iter().find(|path| path.exists()).cloned();
-    found.ok_or_else(|| format!("payloadFile {name}: there is no such file; give --payload instead, and leave the field out"))
+    found.ok_or_else(|| {
+        format!("payloadFile {name} does not exist; remove the field and use --payload")
+    })
 }
 
 /// Properties that say nothing about the load, or what is done anyway.
@@ -174,7 +180,9 @@ pub(crate) fn driver(text: &str) -> Result<Read, String> {
         match name.as_str() {
             "name" | "reset" => {}
             "driverClass" if value.contains("kafka") => {}
-            "driverClass" => return Err(format!("driverClass {value}: only Kafka's is read")),
+            "driverClass" => {
+                return Err(format!("driverClass {value}: only the Kafka driver is supported"));
+            }
             "replicationFactor" => read.flags.push(format!("--replication-factor={value}")),
             "topicConfig" => {
                 let settings = pairs_of(properties::parse(&value)?)?
@@ -186,7 +194,7 @@ pub(crate) fn driver(text: &str) -> Result<Read, String> {
                 let flags = properties::parse(&value).and_then(pairs_of).and_then(property_flags);
                 read.flags.extend(flags.map_err(|why| format!("{name}: {why}"))?);
             }
-            other => return Err(unknown_field(other, "leave it out")),
+            other => return Err(unknown_field(other, "remove it")),
         }
     }
     Ok(read)
@@ -223,11 +231,10 @@ fn property_flag(name: &str, value: &str) -> Result<Option<String>, String> {
             Ok(value.eq_ignore_ascii_case("true").then(|| "--enable-idempotence".to_owned()))
         }
         name if MEANINGLESS.contains(&name) => Ok(None),
-        name if is_security_setting(name) => Err(format!(
-            "{}: give it in a file of its own, by --command-config",
-            property_name(name)
-        )),
-        name => Err(format!("{} has no counterpart here: leave it out", property_name(name))),
+        name if is_security_setting(name) => {
+            Err(format!("{}: move this property to a --command-config file", property_name(name)))
+        }
+        name => Err(format!("{} is not supported; remove it", property_name(name))),
     }
 }
 

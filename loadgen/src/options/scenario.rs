@@ -107,7 +107,7 @@ fn of_toml(text: &str) -> Result<Vec<String>, String> {
     let table = serde_json::to_value(table).map_err(|error| error.to_string())?;
     let table = table.as_object().ok_or("expected a table of options")?.clone();
     if let Some((name, _)) = table.iter().find(|(_, value)| value.is_object()) {
-        return Err(format!("[{name}]: options stand at the top, without tables"));
+        return Err(format!("[{name}]: tables are not supported; put options at the top level"));
     }
     let flags = flags(table.iter());
     // The mask must never become a password. A tag has no effect on the run.
@@ -123,7 +123,8 @@ fn of_toml(text: &str) -> Result<Vec<String>, String> {
 /// A scenario that repeats a run: every option, with the seed it had.
 pub(crate) fn text_of(args: &Args, seed: u64) -> String {
     let value = redaction::options(args);
-    let mut out = format!("# loadgen --scenario THIS repeats the run\nseed = {seed}\n");
+    let mut out =
+        format!("# To repeat the run, pass this file to loadgen --scenario.\nseed = {seed}\n");
     for (name, value) in value.as_object().into_iter().flatten() {
         if value.is_null() || name == "seed" || value.as_array().is_some_and(Vec::is_empty) {
             continue;

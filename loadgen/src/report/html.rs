@@ -70,7 +70,7 @@ fn series(result: &RunResult, of: impl Fn(&Sample) -> Option<f64>) -> Vec<(f64, 
 }
 
 fn timeline<'c>(result: &RunResult, title: &'c str, y: &'c str) -> Chart<'c> {
-    let mut chart = Chart::new(title, "seconds of the measured time", y);
+    let mut chart = Chart::new(title, "seconds since warm-up", y);
     chart.x_scale = Scale::Exact;
     let first = result.series.first().map_or(0.0, |sample| sample.at_s - 1.0);
     let last = result.series.last().map_or(0.0, |sample| sample.at_s);
@@ -94,13 +94,13 @@ pub(crate) fn of_run(result: &RunResult) -> String {
         escape(&load_line(result)),
         result.measured_s,
         escape(&result.run),
-        escape(result.commit.as_deref().unwrap_or("not known")),
+        escape(result.commit.as_deref().unwrap_or("unknown")),
     );
     for why in &result.invalid {
         body += &verdict(false, &format!("INVALID: {why}"));
     }
     for objective in &result.objectives {
-        let found = objective.found.map_or("nothing to judge by".to_owned(), |f| format!("{f:.3}"));
+        let found = objective.found.map_or("no data".to_owned(), |f| format!("{f:.3}"));
         body += &verdict(
             objective.outcome == "PASS",
             &format!("{}: {} (found {found})", objective.objective, objective.outcome),
@@ -113,9 +113,9 @@ pub(crate) fn of_run(result: &RunResult) -> String {
         ("MB/s", format!("{:.1}", result.mb_per_s())),
         ("end-to-end p99", p99(&latency.end_to_end)),
         ("produce p99", p99(&latency.produce)),
-        ("largest lag, records", thousands(result.max_lag() as f64)),
+        ("max lag, records", thousands(result.max_lag() as f64)),
         (
-            "lost / duplicated / reordered / damaged",
+            "lost / duplicated / reordered / corrupt",
             format!(
                 "{} / {} / {} / {}",
                 verified.lost, verified.duplicated, verified.out_of_order, verified.damaged
@@ -129,12 +129,12 @@ pub(crate) fn of_run(result: &RunResult) -> String {
     head.extend(["max", "n"]);
     let acked = result.option("acks") != "0";
     let rows: Vec<Vec<String>> = [
-        ("produce (plan to acknowledgement)", &latency.produce, acked),
-        ("end-to-end (plan to receipt)", &latency.end_to_end, true),
+        ("produce (scheduled time to acknowledgement)", &latency.produce, acked),
+        ("end-to-end (scheduled time to receipt)", &latency.end_to_end, true),
         ("client queue (first record to request)", &latency.client_queue, acked),
-        ("service time (request to answer)", &latency.service, acked),
-        ("held back by full buffers", &latency.held_back, latency.held_back.count > 0),
-        ("generator's own delay", &latency.generator_lateness, true),
+        ("service time (request to response)", &latency.service, acked),
+        ("backpressure (full buffers)", &latency.held_back, latency.held_back.count > 0),
+        ("generator delay", &latency.generator_lateness, true),
         ("warm-up, produce", &latency.warmup_produce, acked),
         ("warm-up, end-to-end", &latency.warmup_end_to_end, true),
     ]
@@ -150,7 +150,7 @@ pub(crate) fn of_run(result: &RunResult) -> String {
         ("end-to-end", &latency.end_to_end),
         ("produce", &latency.produce),
         ("service time", &latency.service),
-        ("generator's own delay", &latency.generator_lateness),
+        ("generator delay", &latency.generator_lateness),
     ];
     let drawn: Vec<Line> = curves
         .into_iter()
@@ -209,10 +209,10 @@ fn stages(result: &RunResult, head: &[&str], body: &mut String) {
     }
     let row = |stage: &StageFound| latency_row(&stage.stage, &stage.latency);
     let rows: Vec<_> = result.broker_stages.iter().map(row).collect();
-    *body += "<h3>Within the broker</h3>";
+    *body += "<h3>Broker request stages</h3>";
     *body += &table(head, &rows);
-    *body += "<p class=\"lead\">By the broker's own histograms, true to a fifth. produce is a whole request; \
-              send also waits for the client to take it.</p>";
+    *body += "<p class=\"lead\">These values come from the broker's histograms and are accurate to 20%. \
+        The produce stage covers a whole request; send includes waiting for the client to read.</p>";
 }
 
 fn worst_partitions(result: &RunResult, body: &mut String) {
@@ -228,10 +228,7 @@ fn worst_partitions(result: &RunResult, body: &mut String) {
         })
         .collect();
     if result.partitions.len() > 1 && !worst.is_empty() {
-        *body += &lines(
-            &timeline(result, "The partitions that were furthest behind", "records"),
-            &worst,
-        );
+        *body += &lines(&timeline(result, "Partitions with the highest lag", "records"), &worst);
     }
 }
 
@@ -247,10 +244,9 @@ fn lag(result: &RunResult, body: &mut String) {
         let of = |s: &Sample| {
             s.lag_committed_records.get(group).copied().flatten().map(|lag| lag as f64)
         };
-        drawn.push(Line::new(format!("group {group}, by commits"), series(result, of)).dashed());
+        drawn.push(Line::new(format!("group {group}, committed"), series(result, of)).dashed());
     }
-    *body +=
-        &lines(&timeline(result, "Records behind the end, sum of partitions", "records"), &drawn);
+    *body += &lines(&timeline(result, "Lag in records, summed over partitions", "records"), &drawn);
     worst_partitions(result, body);
     let rows: Vec<Vec<String>> = result
         .lag
@@ -276,9 +272,9 @@ fn lag(result: &RunResult, body: &mut String) {
             "group",
             "max",
             "mean",
-            "max of a partition",
+            "max per partition",
             "max ms",
-            "max by commits",
+            "max committed lag",
             "records/s [95 %]",
             "trend",
         ],
@@ -286,22 +282,20 @@ fn lag(result: &RunResult, body: &mut String) {
     );
     let _ = write!(
         *body,
-        "<p class=\"lead\">Sampled every {} s: commits, then positions, then end offsets, so that lag is never too small. Every sample: lag.csv.</p>",
+        "<p class=\"lead\">Lag is sampled every {} s. Log end offsets are read last, so lag is never \
+         underestimated. All samples are in lag.csv.</p>",
         result.lag.interval_s
     );
 }
 
 fn resources(result: &RunResult, body: &mut String) {
-    *body += "<h2>Processor and memory</h2>";
+    *body += "<h2>CPU and memory</h2>";
     let mut drawn = vec![Line::new("loadgen", series(result, |s| Some(s.loadgen_cores)))];
     if result.resources.broker.is_some() {
         drawn.insert(0, Line::new("broker", series(result, |s| s.broker_cores)));
         *body += &lines(&timeline(result, "Cores in use", "cores"), &drawn);
         let memory = series(result, |s| s.broker_resident_bytes.map(|bytes| bytes as f64 / 1e6));
-        *body += &lines(
-            &timeline(result, "Memory of the broker", "MB"),
-            &[Line::new("resident", memory)],
-        );
+        *body += &lines(&timeline(result, "Broker memory", "MB"), &[Line::new("resident", memory)]);
     } else {
         *body += &lines(&timeline(result, "Cores in use", "cores"), &drawn);
     }
@@ -338,21 +332,21 @@ fn resources(result: &RunResult, body: &mut String) {
 
 fn verification(result: &RunResult, body: &mut String) {
     let verified = &result.verification;
-    *body += "<h2>What became of the records</h2>";
+    *body += "<h2>Verification</h2>";
     let rows = [
-        ("lost (acknowledged, and never seen or gone in the end)", verified.lost),
+        ("lost (acknowledged, but never consumed or missing at the end)", verified.lost),
         ("duplicated", verified.duplicated),
         ("out of order", verified.out_of_order),
-        ("damaged", verified.damaged),
-        ("stored twice by a retry without idempotence", verified.repeated_by_retry),
-        ("out of order by such a retry", verified.reordered_by_retry),
-        ("not acknowledged, yet stored", verified.unsure_stored),
-        ("of aborted transactions, yet read", verified.aborted_read),
-        ("seen again after a rebalance", verified.redelivered),
-        ("assignments taken up", verified.assignments),
-        ("not of this run", verified.foreign),
+        ("corrupt", verified.damaged),
+        ("duplicated by a retry without idempotence", verified.repeated_by_retry),
+        ("reordered by a retry without idempotence", verified.reordered_by_retry),
+        ("stored but not acknowledged", verified.unsure_stored),
+        ("consumed from aborted transactions", verified.aborted_read),
+        ("redelivered after a rebalance", verified.redelivered),
+        ("assignments received", verified.assignments),
+        ("not produced by this run", verified.foreign),
         ("failed sends", result.failed_records),
-        ("planned, never sent", result.unsent_records),
+        ("scheduled but never sent", result.unsent_records),
     ];
     let rows: Vec<Vec<String>> = rows
         .iter()
@@ -363,7 +357,7 @@ fn verification(result: &RunResult, body: &mut String) {
         let pauses = verified.pauses;
         let _ = write!(
             *body,
-            "<p>Longest time that a consumer went without a record: {:.0} ms; of half of them {:.0} ms at most.</p>",
+            "<p>The longest consumer pause was {:.0} ms; the median over all consumers was {:.0} ms.</p>",
             pauses.longest_ms, pauses.median_ms
         );
     }
@@ -371,7 +365,10 @@ fn verification(result: &RunResult, body: &mut String) {
         let _ = write!(*body, "<p>{}</p>", escape(&told));
     }
     if !verified.complete {
-        *body += &verdict(false, "Not everything was read: what is missing may still be there.");
+        *body += &verdict(
+            false,
+            "Verification is incomplete: records that were not consumed may still be stored.",
+        );
     }
     let mut items = String::new();
     for told in trouble_lines(result) {
@@ -393,7 +390,8 @@ fn partitions(result: &RunResult, body: &mut String) {
     *body += "<h2>Batches and partitions</h2>";
     let _ = write!(
         *body,
-        "<p>{:.1} records and {:.0} B a batch, {:.1} batches a request, {} requests, {} fetches, compression ratio {:.2}, {} batches sent again.</p>",
+        "<p>{:.1} records and {:.0} B per batch, {:.1} batches per request, {} requests, {} fetches, \
+         compression ratio {:.2}, {} batches retried.</p>",
         batches.records as f64 / batches.count.max(1) as f64,
         batches.bytes as f64 / batches.count.max(1) as f64,
         batches.count as f64 / batches.requests.max(1) as f64,
@@ -420,13 +418,16 @@ fn partitions(result: &RunResult, body: &mut String) {
         *body,
         "<details><summary>{} partitions</summary>{}</details>",
         result.partitions.len(),
-        table(&["topic", "partition", "leader", "acknowledged, with warm-up", "max lag"], &rows)
+        table(
+            &["topic", "partition", "leader", "acknowledged, including warm-up", "max lag"],
+            &rows
+        )
     );
 }
 
 fn about(result: &RunResult, body: &mut String) {
     let machine = &result.environment;
-    *body += "<h2>Where and how</h2>";
+    *body += "<h2>Environment and configuration</h2>";
     let rows: Vec<Vec<String>> = [
         ("processor", format!("{} x {} ({})", machine.cores, machine.cpu, machine.machine)),
         ("memory", format!("{:.1} GB", machine.memory_bytes as f64 / 1e9)),
@@ -434,8 +435,8 @@ fn about(result: &RunResult, body: &mut String) {
         ("clock, governor", format!("{}, {}", machine.clock_source, machine.governor)),
         ("file system", machine.file_system.clone()),
         ("disk", machine.disk.clone()),
-        ("load before", format!("{:.2}", machine.load_before)),
-        ("taken by the hypervisor", format!("{:.2} %", machine.stolen_share * 100.0)),
+        ("load average at start", format!("{:.2}", machine.load_before)),
+        ("CPU steal time", format!("{:.2} %", machine.stolen_share * 100.0)),
         (
             "broker",
             format!("{}{}", result.broker, if result.embedded { " (embedded)" } else { "" }),
@@ -453,23 +454,28 @@ fn about(result: &RunResult, body: &mut String) {
         table(&["", ""], &rows)
     };
     let options = result.options.keys().map(|name| (name.clone(), result.option(name))).collect();
-    let _ = write!(*body, "<details><summary>every option</summary>{}</details>", pairs(options));
+    let _ = write!(*body, "<details><summary>all options</summary>{}</details>", pairs(options));
     let settings = result.topic_settings.clone().into_iter().collect();
     let _ = write!(
         *body,
-        "<details><summary>settings of the topic</summary>{}</details>",
+        "<details><summary>topic configuration</summary>{}</details>",
         pairs(settings)
     );
-    *body += "<h2>What these numbers mean, and what not</h2><ul>";
+    *body += "<h2>How to read this report</h2><ul>";
     for note in &result.notes {
         let _ = write!(*body, "<li>{}</li>", escape(note));
     }
-    *body += "<li>Latencies count from the time that the schedule planned for each record, whatever delayed it: a stall is in every record it held up.</li>\
-        <li>Every record is timed, none sampled. Histograms are true to 0.1 % from 1 ns to 1 h. A percentile with fewer than 10 records beyond it is not told.</li>\
-        <li>\">=\" marks lower bounds: records that failed or were never sent never ended.</li>\
-        <li>Goodput: acknowledgements in the measured time, at most what was planned in it. Back-pressure (held back): records that waited because the client's buffers were full. Drain: from the last record until every group had read everything. Lag by commits: what a group would read again if its members died now.</li>\
-        <li>One run is one sample. To say that two systems differ, use loadgen compare.</li></ul>\
-        <footer>Raw data beside this page: result.json (loadgen schema documents it), produce.hlog and end_to_end.hlog for HdrHistogram's tools, lag.csv, scenario.toml to repeat the run.</footer>";
+    *body += "<li>Latency is measured from each record's scheduled send time, so a stall counts for every \
+        record that it delayed (no coordinated omission).</li><li>Every record is timed. Histograms \
+        are accurate to 0.1 % from 1 ns to 1 h. A percentile is omitted if fewer than 10 records \
+        exceed it.</li><li>\">=\" marks a lower bound, caused by records that failed or were never \
+        sent.</li><li>Goodput is the rate of acknowledgements, capped at the scheduled rate. \
+        Backpressure is the time that records waited for producer buffer space. Drain time runs from \
+        the last record until every group has caught up. Committed lag is the log end offset minus \
+        the committed offset.</li><li>One run is one sample. Use loadgen compare to test whether two \
+        systems differ.</li></ul><footer>The raw data is in this directory: result.json (described \
+        by loadgen schema), produce.hlog and end_to_end.hlog (HdrHistogram logs), lag.csv, and \
+        scenario.toml, which repeats the run.</footer>";
 }
 
 /// Date and time in UTC.

@@ -50,7 +50,7 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
         vec![
             "acknowledged".to_owned(),
             format!(
-                "{} records/s ({:.1} MB/s), {:.2} % of plan",
+                "{} records/s ({:.1} MB/s), {:.2} % of the target",
                 thousands(result.throughput.acknowledged_per_s),
                 result.mb_per_s(),
                 result.throughput.schedule_met * 100.0
@@ -75,9 +75,9 @@ fn rows(result: &RunResult) -> Vec<Vec<String>> {
                 latency.end_to_end.count
             ),
         ],
-        vec!["largest lag".to_owned(), format!("{} records", result.max_lag())],
+        vec!["max lag".to_owned(), format!("{} records", result.max_lag())],
         vec![
-            "lost / duplicated / out of order / damaged".to_owned(),
+            "lost / duplicated / out of order / corrupt".to_owned(),
             format!(
                 "{} / {} / {} / {}",
                 result.verification.lost,
@@ -132,8 +132,8 @@ pub(crate) fn of_run(result: &RunResult) -> String {
     }
     let _ = writeln!(
         out,
-        "\n<sub>commit {}, seed {}, latencies from the planned send time. {}</sub>",
-        escape(result.commit.as_deref().unwrap_or("not known")),
+        "\n<sub>commit {}, seed {}, latencies from the scheduled send time. {}</sub>",
+        escape(result.commit.as_deref().unwrap_or("unknown")),
         result.seed,
         escape(&result.notes.join(". "))
     );

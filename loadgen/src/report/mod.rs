@@ -17,13 +17,13 @@ use crate::verdict::result::RunResult;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// `loadgen report`: the files of a run once more, or several runs on one page.
+/// Options of `loadgen report`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ReportArgs {
-    /// Directory with a result.json; with several their curves are laid over each other
+    /// Directories that contain a result.json. Several runs are overlaid in one report
     #[arg(required = true, value_name = "DIR")]
     dirs: Vec<PathBuf>,
-    /// Directory for the page of several runs [default: loadgen-results/TIME-report]
+    /// Output directory for a report of several runs [default: loadgen-results/TIME-report]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
 }

@@ -45,10 +45,10 @@ const FILTER: &str = "<script>document.getElementById('find').addEventListener('
 const WIDTHS: &str = "<style>#runs td:nth-child(2){white-space:nowrap}\
     #runs td:last-child{min-width:32rem;text-align:left}</style>";
 
-/// `loadgen site`.
+/// Options of `loadgen site`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct SiteArgs {
-    /// Folder with results, in folders of their own; index.html goes there
+    /// Directory with one subdirectory per result. loadgen writes index.html there
     dir: PathBuf,
 }
 
@@ -67,12 +67,13 @@ pub(crate) fn overlay(dirs: &[PathBuf], output: Option<&Path>) -> Result<ExitSta
     }
     let output = Output::make(output, "report")?;
     let body = format!(
-        "<h1>{} runs</h1>{}{}<p>One run is one sample: whether two systems differ is told by loadgen compare.</p>",
+        "<h1>{} runs</h1>{}{}<p>One run is one sample. Use loadgen compare to test whether two \
+         systems differ.</p>",
         runs.len(),
         html::table(&HEAD, &runs.iter().map(row).collect::<Vec<_>>()),
         laid_over(&runs)
     );
-    output.write("report.html", &html::page("loadgen: runs laid over each other", &body))?;
+    output.write("report.html", &html::page("loadgen: overlay of runs", &body))?;
     print_line(&format!("report: {}/report.html", output.dir().display()));
     Ok(ExitStatus::Fine)
 }
@@ -100,9 +101,9 @@ pub(crate) fn laid_over(runs: &[NamedRun]) -> String {
             r.latency.end_to_end.told_curve()
         }),
         of("Produce latency", "ms (log)", Scale::Percentile, &|r| r.latency.produce.told_curve()),
-        of("End-to-end p99 by second", "ms (log)", Scale::Exact, &second(|s| s.e2e_p99_ms)),
+        of("End-to-end p99 over time", "ms (log)", Scale::Exact, &second(|s| s.e2e_p99_ms)),
         of(
-            "Acknowledged by second",
+            "Records acknowledged per second",
             "records/s (log)",
             Scale::Exact,
             &second(|s| Some(s.acked_per_s)),
@@ -148,20 +149,16 @@ pub(crate) fn site(args: &SiteArgs) -> Result<ExitStatus, Failure> {
     let (mut runs, mut unread) = (Vec::new(), Vec::new());
     collect(&args.dir, &args.dir, 0, &mut runs, &mut unread);
     if runs.is_empty() {
-        return Err(Failure::usage(format!(
-            "{}: there is no result.json in it",
-            args.dir.display()
-        )));
+        return Err(Failure::usage(format!("{} contains no result.json", args.dir.display())));
     }
     runs.sort_by_key(|run| run.result.started_unix_ms);
     let rows: String = runs.iter().map(|run| linked_row(&args.dir, run)).collect();
     let heads: String = HEAD.iter().map(|name| format!("<th scope=\"col\">{name}</th>")).collect();
     let unread: String = unread.iter().map(|why| format!("<li>{}</li>", escape(why))).collect();
     let body = format!(
-        "<h1>{} runs</h1>{WIDTHS}{}<h2>All runs</h2>\
-         <p><label>Show those with <input id=\"find\" placeholder=\"acks=1 fine\"></label></p>\
-         <div class=\"scroll\" id=\"runs\"><table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table>\
-         </div><ul>{unread}</ul>{FILTER}",
+        "<h1>{} runs</h1>{WIDTHS}{}<h2>All runs</h2><p><label>Filter <input id=\"find\" \
+         placeholder=\"acks=1 fine\"></label></p><div class=\"scroll\" \
+         id=\"runs\"><table><thead><tr>{heads}</tr></thead><tbody>{rows}</tbody></table></div><ul>{unread}</ul>{FILTER}",
         runs.len(),
         trends(&runs)
     );
@@ -227,16 +224,17 @@ fn trends(runs: &[NamedRun]) -> String {
         if values.len() < TREND_MIN {
             continue;
         }
-        let mut chart = Chart::new("End-to-end p99, run after run", "run", "ms");
+        let mut chart = Chart::new("End-to-end p99 by run", "run", "ms");
         let change = change_point(&values);
         chart.shaded.extend(change.map(|at| (at as f64 + 0.5, values.len() as f64, "fault")));
         let points = values.iter().enumerate().map(|(at, ms)| (at as f64 + 1.0, *ms)).collect();
-        let told =
-            change.map_or(String::new(), |at| format!(" It changed with run {} (shaded).", at + 1));
+        let told = change.map_or(String::new(), |at| {
+            format!(" The latency changed at run {} (shaded).", at + 1)
+        });
         out += &format!("<h3>{}</h3><p class=\"lead\">{}.{told}</p>", escape(load), escape(place));
         out += &lines(&chart, &[Line::new("end-to-end p99", points)]);
     }
-    if out.is_empty() { out } else { format!("<h2>The same load over time</h2>{out}") }
+    if out.is_empty() { out } else { format!("<h2>Trends by workload</h2>{out}") }
 }
 
 /// All that was asked for, also what the line of the load leaves out: runs that differ in it show no trend.

@@ -35,15 +35,21 @@ impl Output {
             "durability.json",
         ];
         if holds.iter().any(|name| dir.join(name).exists()) {
-            let why = format!("--output {}: holds a result already; choose another", dir.display());
+            let why = format!(
+                "--output {}: the directory already contains a result; choose another",
+                dir.display()
+            );
             return Err(Failure::usage(why));
         }
         runtime::fs::create_dir_all(&dir).map_err(|error| {
-            Failure::usage(format!("--output {}: cannot be made: {error}", dir.display()))
+            Failure::usage(format!(
+                "--output {}: cannot create the directory: {error}",
+                dir.display()
+            ))
         })?;
         match runtime::fs::space(&dir) {
             Ok((_, free)) if free < FREE_BYTES_MIN => Err(Failure::own(format!(
-                "--output {}: {} MB are free there, and a run's files take some: choose another disk",
+                "--output {}: only {} MB are free; free some space or choose another disk",
                 dir.display(),
                 free / 1_000_000
             ))),

@@ -14,7 +14,7 @@ pub(crate) fn load_line(result: &RunResult) -> String {
     let option = |name: &str| result.option(name);
     let some = |name: &str, what: &str| counted(option(name).parse().unwrap_or(1.0), what);
     let rate = match (result.open_loop, option("rate-profile").as_str()) {
-        (false, _) => "as fast as it goes".to_owned(),
+        (false, _) => "unthrottled".to_owned(),
         (true, "constant") => format!("{} records/s", option("rate")),
         (true, profile) => profile.to_owned(),
     };
@@ -27,8 +27,8 @@ pub(crate) fn load_line(result: &RunResult) -> String {
             format!("{} B records{keys}", option("record-size")),
         ),
         path => (
-            format!("replay of {path} at {} times its speed", option("replay-speed")),
-            "records as recorded".to_owned(),
+            format!("replay of {path} at {}x speed", option("replay-speed")),
+            "recorded sizes and keys".to_owned(),
         ),
     };
     format!(
@@ -40,7 +40,7 @@ pub(crate) fn load_line(result: &RunResult) -> String {
         option("linger-ms"),
         option("batch-size"),
         match option("compression-type").as_str() {
-            "none" => "not compressed".to_owned(),
+            "none" => "uncompressed".to_owned(),
             codec => codec.to_owned(),
         },
         some("groups", "group"),
@@ -50,10 +50,10 @@ pub(crate) fn load_line(result: &RunResult) -> String {
 /// The cluster by its own words.
 pub(crate) fn cluster_line(result: &RunResult) -> String {
     let found = &result.cluster;
-    let setting = |name: &str| result.topic_settings.get(name).map_or("not told", String::as_str);
+    let setting = |name: &str| result.topic_settings.get(name).map_or("unknown", String::as_str);
     format!(
         "cluster {}: {}, {}, min.insync.replicas {}",
-        found.cluster_id.as_deref().unwrap_or("(no id told)"),
+        found.cluster_id.as_deref().unwrap_or("(unknown ID)"),
         found.software,
         counted(found.brokers as f64, "broker"),
         setting("min.insync.replicas")
@@ -75,11 +75,11 @@ fn special(result: &RunResult) -> String {
     };
     let mut out = String::new();
     let mut add = |text: Option<String>| out.extend(text.map(|text| format!(", {text}")));
-    add(asked("payload").map(|payload| format!("filled with {payload}")));
+    add(asked("payload").map(|payload| format!("payload {payload}")));
     add(asked("headers").map(|count| format!("{count} headers")));
-    add(asked("tombstones").map(|share| format!("a share of {share} tombstones")));
+    add(asked("tombstones").map(|share| format!("tombstone ratio {share}")));
     add(asked("transaction-duration-ms").map(|ms| format!("transactions of {ms} ms")));
-    add(asked("abort-share").map(|share| format!("a share of {share} aborted")));
+    add(asked("abort-share").map(|share| format!("abort ratio {share}")));
     add(asked("reconnect-every").map(|every| format!("reconnecting every {every}")));
     out
 }
@@ -89,9 +89,10 @@ pub(crate) fn told_apart(result: &RunResult) -> Vec<String> {
     let mut lines = Vec::new();
     if result.verification.read_again {
         lines.push(match result.verification.passed_over {
-            0 => "all partitions were read again in the end".to_owned(),
+            0 => "all partitions were reread after the run".to_owned(),
             passed_over => format!(
-                "all partitions were read again in the end; beside what is lost, groups never got {} records that took its offsets",
+                "all partitions were reread after the run; groups also skipped {} records that \
+                 reused the offsets of lost records",
                 thousands(passed_over as f64)
             ),
         });
@@ -99,7 +100,8 @@ pub(crate) fn told_apart(result: &RunResult) -> Vec<String> {
     if let Some(found) = &result.transactions {
         let end = |at: usize| found.end.show(found.end.percentiles()[at]);
         lines.push(format!(
-            "transactions: {} committed, {} aborted as asked, {} failed; the coordinator took p50 {} ms, p99 {} ms to end one",
+            "transactions: {} committed, {} aborted on purpose, {} failed; commit or abort latency \
+             p50 {} ms, p99 {} ms",
             thousands(found.committed as f64),
             thousands(found.aborted as f64),
             thousands(found.failed as f64),
@@ -112,15 +114,16 @@ pub(crate) fn told_apart(result: &RunResult) -> Vec<String> {
             format!("{} records, {:.1} MB", thousands(found.records as f64), found.bytes / 1e6);
         lines.push(match (found.grew_s, found.caught_up_s, found.read_per_s) {
             (Some(grew_s), Some(took_s), Some(read_per_s)) => format!(
-                "backlog: {size} unread after {grew_s:.1} s; all groups had caught up {took_s:.1} s later, reading {} records/s \
-                 while the load went on",
+                "backlog: {size} unread after {grew_s:.1} s; all groups caught up {took_s:.1} s \
+                 later, reading {} records/s under load",
                 thousands(read_per_s)
             ),
             (Some(grew_s), ..) => format!(
-                "backlog: {size} unread after {grew_s:.1} s; NOT CAUGHT UP in the measured time"
+                "backlog: {size} unread after {grew_s:.1} s; NOT CAUGHT UP when the measurement ended"
             ),
             _ => format!(
-                "backlog: only {size} of {:.1} MB had piled up when the measured time was over: give a longer --duration",
+                "backlog: only {size} of {:.1} MB accumulated during the measurement; use a longer \
+                 --duration",
                 found.wanted_bytes / 1e6
             ),
         });
@@ -160,7 +163,7 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
         // The series begins with it.
         "auto" => {
             let first = result.series.first().map_or(0.0, |sample| 1.0 - sample.at_s);
-            format!("{first:.0} s of warm-up, which was as long as it took to settle")
+            format!("{first:.0} s of automatic warm-up")
         }
         fixed => format!("{fixed} of warm-up"),
     };
@@ -186,7 +189,7 @@ fn throughput(result: &RunResult, line: &mut dyn FnMut(String)) {
     line(format!("  schedule met {:.2} %", through.schedule_met * 100.0));
     if result.open_loop && through.schedule_met < KEPT_UP {
         line(format!(
-            "  the cluster took {:.0} records/s (goodput), and the queue grew by {:.0} a second",
+            "  the cluster accepted {:.0} records/s (goodput), and the queue grew by {:.0} records/s",
             through.acknowledged_per_s, through.queue_growth_per_s
         ));
     }
@@ -215,20 +218,23 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
         latency(line, "service time", &found.service);
     }
     if found.held_back.count > 0 {
-        latency(line, "held back", &found.held_back);
+        latency(line, "backpressure", &found.held_back);
     }
     latency(line, "generator delay", &found.generator_lateness);
-    line("  produce and end-to-end count from the planned send time; client queue from a batch's first".to_owned());
-    line("  record to its request; service time from there to the answer; \"-\": fewer than 10 beyond;".to_owned());
-    line("  values of a histogram are true to 0.1 %".to_owned());
+    line(
+        "  produce, end-to-end: from the scheduled send time. client queue: from a batch's first"
+            .to_owned(),
+    );
+    line("  record to its request. service time: from request to response.".to_owned());
+    line("  Values are accurate to 0.1 %; \"-\" means that fewer than 10 samples exceed the percentile.".to_owned());
     line(String::new());
     if !result.broker_stages.is_empty() {
         line(format!("in the broker (ms){}        max           n", names.join("")));
         for stage in &result.broker_stages {
             latency(line, &stage.stage, &stage.latency);
         }
-        line("  its own histograms, true to a fifth; produce is a whole request, send also waits for".to_owned());
-        line("  the client to take it".to_owned());
+        line("  Broker histograms are accurate to 20%. produce covers a whole request;".to_owned());
+        line("  send includes waiting for the client to read.".to_owned());
         line(String::new());
     }
 }
@@ -237,7 +243,7 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
     for group in &result.lag.groups {
         line(format!(
-            "lag of group {}: max {} records ({:.1} ms), mean {:.0}, {}; by commits max {}",
+            "lag of group {}: max {} records ({:.1} ms), mean {:.0}, {}; max committed lag {}",
             group.group,
             group.max_records,
             group.max_time_ms,
@@ -258,8 +264,8 @@ fn lags(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn batches(result: &RunResult, line: &mut dyn FnMut(String)) {
     let batches = &result.batches;
     line(format!(
-        "batches: {:.1} records and {:.0} B on average, {:.1} per request, compression ratio {:.2}, {} sent \
-         again",
+        "batches: {:.1} records and {:.0} B on average, {:.1} per request, compression ratio {:.2}, \
+         {} retried",
         batches.records as f64 / batches.count.max(1) as f64,
         batches.bytes as f64 / batches.count.max(1) as f64,
         batches.count as f64 / batches.requests.max(1) as f64,
@@ -272,19 +278,19 @@ fn batches(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn verified(result: &RunResult, line: &mut dyn FnMut(String)) {
     let verified = &result.verification;
     if result.lag.groups.is_empty() {
-        line("verified: nothing, for nothing was consumed (--consumers 0)".to_owned());
+        line("verified: nothing (--consumers 0)".to_owned());
     } else {
         line(format!(
-            "verified: {} lost, {} duplicated, {} out of order, {} damaged{}",
+            "verified: {} lost, {} duplicated, {} out of order, {} corrupt{}",
             verified.lost,
             verified.duplicated,
             verified.out_of_order,
             verified.damaged,
-            if verified.complete { "" } else { " (incomplete: not everything was read)" }
+            if verified.complete { "" } else { " (incomplete: some records were not read)" }
         ));
         line(format!(
-            "groups: {} assignments taken up; longest time without a record {:.0} ms, of half the consumers {:.0} ms; \
-             {} records seen again after a rebalance; by retries {} stored twice, {} out of order",
+            "groups: {} assignments; longest consumer pause {:.0} ms (median {:.0} ms); {} records \
+             redelivered after a rebalance; retries duplicated {} and reordered {}",
             verified.assignments,
             verified.pauses.longest_ms,
             verified.pauses.median_ms,
@@ -334,7 +340,7 @@ fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
     };
     match &result.resources.broker {
         Some(used) => line(usage("broker", used)),
-        None => line("  broker      not measured (give --broker-pid if it runs here)".to_owned()),
+        None => line("  broker      not measured (set --broker-pid for a local broker)".to_owned()),
     }
     line(usage("loadgen", &result.resources.loadgen));
 }
@@ -343,10 +349,10 @@ fn resources(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn judged(result: &RunResult, line: &mut dyn FnMut(String)) {
     for objective in &result.objectives {
         line(format!(
-            "objective {}: {} (found {})",
+            "objective {}: {} (measured {})",
             objective.objective,
             objective.outcome,
-            objective.found.map_or("nothing to judge by".to_owned(), |value| {
+            objective.found.map_or("no data".to_owned(), |value| {
                 if value.fract() == 0.0 { thousands(value) } else { format!("{value:.3}") }
             })
         ));
@@ -366,10 +372,10 @@ pub(crate) fn anomaly_line(anomaly: &crate::verdict::result::Anomaly) -> String 
         let _ = write!(line, " offset {offset}");
     }
     if let (Some(producer), Some(sequence)) = (anomaly.producer, anomaly.sequence) {
-        let _ = write!(line, " producer {producer} number {sequence}");
+        let _ = write!(line, " producer {producer} sequence {sequence}");
     }
     if anomaly.records > 1 {
-        let _ = write!(line, " and the {} after it", anomaly.records - 1);
+        let _ = write!(line, " and the next {}", anomaly.records - 1);
     }
     if let Some(group) = anomaly.group {
         let _ = write!(line, " (group {group})");
@@ -385,11 +391,11 @@ pub(crate) fn trouble_lines(result: &RunResult) -> Vec<String> {
     let faults = result.faults.iter().map(|fault| fault_line(fault, has_acks));
     let copies = result.copies.map(|seen| {
         let told = format!(
-            "leaders changed {} times; at the fewest {} of {} copies were in sync",
+            "leaders changed {} times; the smallest ISR had {} of {} replicas",
             seen.elections, seen.in_sync_min, seen.copies
         );
         match seen.unseen_s > UNSEEN_S {
-            true => format!("{told}; of the last {:.1} s no broker told anything", seen.unseen_s),
+            true => format!("{told}; metadata was unavailable for the last {:.1} s", seen.unseen_s),
             false => told,
         }
     });
@@ -399,18 +405,18 @@ pub(crate) fn trouble_lines(result: &RunResult) -> Vec<String> {
 fn fault_line(fault: &crate::verdict::result::FaultFound, has_acks: bool) -> String {
     let at_least = if fault.outage_is_open { "at least " } else { "" };
     let outage = match fault.outage_s {
-        None if has_acks => "no time without acknowledgements".to_owned(),
-        None => "acks=0 shows no outage".to_owned(),
+        None if has_acks => "no outage".to_owned(),
+        None => "outages cannot be measured with acks=0".to_owned(),
         Some((from, to)) => {
             let what = if has_acks { "no acknowledgement" } else { "nothing could be sent" };
             format!("{what} for {at_least}{:.3} s (from {from:.3} to {to:.3} s)", to - from)
         }
     };
     let back =
-        fault.recovered_after_s.map_or("the rate was not seen to come back".to_owned(), |s| {
-            format!("95 % of the rate back after {s:.3} s")
+        fault.recovered_after_s.map_or("throughput recovery was not observed".to_owned(), |s| {
+            format!("throughput recovered to 95 % after {s:.3} s")
         });
-    let whom = fault.broker.map_or(String::new(), |id| format!(" of broker {id}"));
+    let whom = fault.broker.map_or(String::new(), |id| format!(" on broker {id}"));
     format!(
         "fault {}{whom} at {:.3} to {:.3} s: {outage}; {back}",
         fault.fault, fault.began_s, fault.ended_s

@@ -22,8 +22,8 @@ impl StageCounts {
         let cannot = |why: &str| format!("http://{address}/metrics: {why}");
         let until = Some(clock::now() + TOLD_WITHIN);
         let text = timer::before(until, http_get(address, "/metrics")).await;
-        let text = text.ok_or_else(|| cannot("no answer"))?.map_err(|why| cannot(&why))?;
-        Self::of(&text).ok_or_else(|| cannot("no stages of Weir in it"))
+        let text = text.ok_or_else(|| cannot("no response"))?.map_err(|why| cannot(&why))?;
+        Self::of(&text).ok_or_else(|| cannot("the response has no Weir stage histograms"))
     }
 
     /// Reads the exposition format; `None` if no stage is in it.

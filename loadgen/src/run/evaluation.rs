@@ -128,7 +128,8 @@ fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
     total
 }
 
-/// What consumers found together, and what each group saw of each producer in each slot.
+/// The merged outcomes of all consumers, with the sequence numbers seen per group, producer and
+/// partition.
 struct Consumed {
     e2e: Latency,
     warmup_e2e: Latency,
@@ -528,12 +529,17 @@ fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64
 fn faults_not_made(found: &Measurements<'_>) -> Vec<String> {
     let why = |fault: &FaultFound| {
         let is_late = fault.began_s > found.window.seconds();
-        let why = fault.error.as_deref().or(is_late.then_some("it came after the measured time"));
+        let why = fault
+            .error
+            .as_deref()
+            .or(is_late.then_some("the measurement ended before the fault was due"));
         why.map(|why| format!("fault {}: {why}", fault.fault))
     };
     let left = found.args.fault.len() - found.faults.len();
     let left = (left > 0 && found.cut.is_none()).then(|| {
-        format!("{left} faults were not made: the load was over before; give a longer --duration")
+        format!(
+            "{left} faults were not injected because the load ended first; use a longer --duration"
+        )
     });
     found.faults.iter().filter_map(why).chain(left).collect()
 }
@@ -544,7 +550,7 @@ fn faults_made_late(found: &Measurements<'_>) -> Vec<String> {
     due.sort_by(f64::total_cmp);
     let late = found.faults.iter().zip(due).map(|(fault, at)| (fault, fault.began_s - at));
     let told = |(fault, late_s): (&FaultFound, f64)| {
-        format!("fault {} began {late_s:.1} s late", fault.fault)
+        format!("fault {} started {late_s:.1} s late", fault.fault)
     };
     late.filter(|(_, late_s)| *late_s > FAULT_LATE_S).map(told).collect()
 }
@@ -556,18 +562,21 @@ fn doubts_of_loss(found: &Measurements<'_>, invalid: &mut Vec<String>, notes: &m
     }
     if found.args.consumer_count() > 0 && found.drained.is_none() {
         invalid.push(
-            "not everything was consumed before the drain time-out: loss is unknown".to_owned(),
+            "consumers did not catch up within --drain-timeout, so loss is unknown".to_owned(),
         );
     }
     match &found.again {
         ReadAgain::Failed(why) => {
-            invalid.push(format!("the partitions could not be read again, so loss is unknown: {why}"));
+            invalid.push(format!("the partitions could not be reread, so loss is unknown: {why}"));
         }
         ReadAgain::Compacted => notes.push(
-            "a topic is compacted, or does not tell its cleanup.policy: nothing is read again, and what was lost after it was consumed is not counted".to_owned(),
+            "the final reread was skipped because a topic is compacted or its cleanup.policy is \
+             unknown; records lost after they were consumed are not counted"
+                .to_owned(),
         ),
         ReadAgain::Done(kept) if !kept.trimmed.is_empty() => notes.push(format!(
-            "{} partitions had deleted their oldest records when they were read again: those are not counted as lost",
+            "{} partitions deleted their oldest records before the final reread; these records are \
+             not counted as lost",
             kept.trimmed.len()
         )),
         ReadAgain::Done(_) | ReadAgain::NotAsked => {}
@@ -587,96 +596,110 @@ fn doubts(
     let planned = args.plan().is_some();
     match &found.cut {
         Some(AbortReason::Gone(why)) => {
-            invalid.push(format!("the cluster is gone: {why}; the run was ended"))
+            invalid.push(format!("the run was aborted because the cluster is unreachable: {why}"))
         }
         Some(AbortReason::Refused(why)) => {
-            invalid.push(format!("the cluster refuses the load: {why}"))
+            invalid.push(format!("the cluster rejected the load: {why}"))
         }
         Some(AbortReason::Interrupted) | None => {}
     }
     if planned && found.cut.is_none() {
         if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_MAX) {
             invalid.push(format!(
-                "the generator was the bottleneck: its own p99 delay from plan to hand-over is {late:.3} ms of a \
+                "the generator was the bottleneck: its p99 scheduling delay is {late:.3} ms of a \
                  produce p99 of {whole:.3} ms"
             ));
         } else if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_TOLD) {
             notes.push(format!(
-                "the generator's own delay has part in the latencies: its p99 is {late:.3} ms, that of produce \
-                 {whole:.3} ms; the cluster's is between their difference and the latter"
+                "latencies include generator delay: the produce p99 of {whole:.3} ms overstates the \
+                 cluster's latency by up to {late:.3} ms"
             ));
         }
         if let Some(records) = unsettled(found, produced) {
             invalid.push(format!(
-                "not settled: {records} records of the warm-up were outstanding when measuring began; give a longer \
-                 --warmup"
+                "no steady state: {records} warm-up records were pending when the measurement \
+                 started; use a longer --warmup"
             ));
         }
         let reached = reached(found, produced, met);
         if reached < ACHIEVED_MIN {
             let held = if produced.held_back.count() > 0 {
-                "; the client's buffers were full, so it was the cluster that did not keep up"
+                "; the producer buffers were full, so the cluster was the bottleneck"
             } else {
                 ""
             };
             invalid.push(format!(
-                "the rate was not reached: {:.1} % of the planned records were acknowledged in the \
-                 measured time{held}",
+                "the rate was not reached: {:.1} % of the scheduled records were acknowledged during \
+                 the measurement{held}",
                 reached * 100.0
             ));
         }
     }
     for why in &found.lost {
-        invalid.push(format!("{why}: what it sent and saw is not in the figures"));
+        invalid.push(format!("{why}; the results exclude its records"));
     }
     if produced.ack.clamped() + consumed.e2e.clamped() > 0 {
-        invalid.push("latencies above one hour were cut".to_owned());
+        invalid.push("latencies above one hour were recorded as one hour".to_owned());
     }
     if produced.sent == 0 && found.cut.is_none() {
-        invalid.push("no record was sent in the measured time".to_owned());
+        invalid.push("no record was sent during the measurement".to_owned());
     }
-    for clock in &found.agents {
-        let uncertain = 2.0 * clock.clock_error_ms;
-        let p50 = consumed.e2e.percentile_ms(50.0).unwrap_or(f64::INFINITY);
-        let much = if uncertain > p50 * CLOCK_ERROR_MAX { ": MUCH, beside its p50" } else { "" };
-        notes.push(format!(
-            "{}: its clock is known to {:.3} ms; end-to-end between it and another is true to plus or \
-             minus {uncertain:.3} ms{much}; its positions are up to 100 ms old in the lag",
-            clock.address, clock.clock_error_ms
-        ));
-    }
-    if consumed.total.before_plan > 0 {
-        notes.push(format!(
-            "{} records arrived before they were planned, by the clocks: counted as 0",
-            consumed.total.before_plan
-        ));
-    }
-    if found.monitor.stolen > STOLEN_MAX {
-        notes.push(format!(
-            "the hypervisor took {:.1} % of the CPU time: latencies include it",
-            found.monitor.stolen * 100.0
-        ));
-    }
-    if !planned {
-        notes.push("as fast as it goes: CLOSED LOOP, latency is not a response time".to_owned());
-    }
-    if args.without_timing {
-        notes.push("--without-timing: latencies were not taken".to_owned());
-    }
-    if found.target.is_embedded() {
-        notes.push(
-            "broker and load generator share this machine, over loopback: compare CPU seconds, not \
-             peak rates"
-                .to_owned(),
-        );
-    }
+    notes.extend(notes_on_timing(found, consumed));
     notes.extend(notes_on_records(args, produced, verification));
     invalid.extend(faults_not_made(found));
     notes.extend(faults_made_late(found));
     doubts_of_loss(found, &mut invalid, &mut notes);
     let missing = found.monitor.missing().chain(found.sampler.missing());
-    notes.extend(missing.map(|why| format!("not complete: {why}")));
+    notes.extend(missing.map(|why| format!("the result is incomplete: {why}")));
     (invalid, notes)
+}
+
+/// Caveats about clocks, the machine and the way that latency was measured.
+fn notes_on_timing(found: &Measurements<'_>, consumed: &Consumed) -> Vec<String> {
+    let (args, mut notes) = (found.args, Vec::new());
+    for clock in &found.agents {
+        let uncertain = 2.0 * clock.clock_error_ms;
+        let p50 = consumed.e2e.percentile_ms(50.0).unwrap_or(f64::INFINITY);
+        let much = if uncertain > p50 * CLOCK_ERROR_MAX {
+            ", which is LARGE relative to the p50"
+        } else {
+            ""
+        };
+        notes.push(format!(
+            "{}: the clock error is at most {:.3} ms; end-to-end latency between agents is accurate \
+             to {uncertain:.3} ms{much}; lag uses positions that are up to 100 ms old",
+            clock.address, clock.clock_error_ms
+        ));
+    }
+    if consumed.total.before_plan > 0 {
+        notes.push(format!(
+            "{} records had a negative latency because of clock skew; it was recorded as 0",
+            consumed.total.before_plan
+        ));
+    }
+    if found.monitor.stolen > STOLEN_MAX {
+        notes.push(format!(
+            "CPU steal time was {:.1} %, which is included in the latencies",
+            found.monitor.stolen * 100.0
+        ));
+    }
+    if args.plan().is_none() {
+        notes.push(
+            "the rate was unthrottled (CLOSED LOOP), so latencies do not represent response times"
+                .to_owned(),
+        );
+    }
+    if args.without_timing {
+        notes.push("latency was not measured (--without-timing)".to_owned());
+    }
+    if found.target.is_embedded() {
+        notes.push(
+            "the broker and loadgen share this machine and use loopback; compare CPU seconds rather \
+             than peak rates"
+                .to_owned(),
+        );
+    }
+    notes
 }
 
 /// What is not known of the records, or is not the cluster's doing.
@@ -688,19 +711,21 @@ fn notes_on_records(
     let mut notes = Vec::new();
     if produced.ack.open() > 0 {
         notes.push(format!(
-            "{} records were never acknowledged: their latency counts as a lower bound (>=)",
+            "{} records were never acknowledged; their latencies are lower bounds (>=)",
             produced.ack.open()
         ));
     }
     if verification.repeated_by_retry + verification.reordered_by_retry > 0 {
         notes.push(format!(
-            "retries that no idempotence covered stored {} records twice and {} out of order: not the broker's \
-             fault",
+            "retries without idempotence duplicated {} records and reordered {}; this is not a \
+             broker error",
             verification.repeated_by_retry, verification.reordered_by_retry
         ));
     }
     if args.acks == Acks::None {
-        notes.push("acks=0: what was sent is not known to have arrived".to_owned());
+        notes.push(
+            "with acks=0, the broker does not confirm that it received the records".to_owned(),
+        );
     }
     notes
 }

@@ -41,9 +41,9 @@ use std::time::Duration;
 
 /// To who ran it without any option.
 const NEXT: &str = "
-next: loadgen --rate 100000 --partitions 12              a load of your own
-      loadgen search --partitions 12                     the highest rate that this machine keeps
-      loadgen --bootstrap-server HOST:9092               a cluster of yours (--command-config for TLS and SASL)
+next: loadgen --rate 100000 --partitions 12              run a custom workload
+      loadgen search --partitions 12                     find the highest sustainable rate
+      loadgen --bootstrap-server HOST:9092               test your cluster (--command-config for TLS and SASL)
 ";
 /// Groups that take longer to come together are not waited for.
 const ASSIGNED_WITHIN: Duration = Duration::from_secs(60);
@@ -198,8 +198,9 @@ fn check_record_size(args: &Args, topic: &BTreeMap<String, String>) -> Result<()
     match most.filter(|most| record > *most && args.compression_type == Compression::None) {
         None => Ok(()),
         Some(most) => Err(Failure::usage(format!(
-            "--record-size: a batch of one record takes {record} bytes, and the topic takes \
-             max.message.bytes={most}: give smaller ones, or --topic-config max.message.bytes={record}"
+            "--record-size: a batch with one record needs {record} bytes, but the topic has \
+             max.message.bytes={most}; use smaller records or --topic-config \
+             max.message.bytes={record}"
         ))),
     }
 }
@@ -213,8 +214,8 @@ fn check_open_files(args: &Args, layout: &Layout) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::own(format!(
-        "{} producers and {} group members need about {needed} open files, and this process may have \
-         {limit}: raise that (ulimit -n), or have fewer",
+        "{} producers and {} consumers need about {needed} open files, but the limit is {limit}; \
+         raise it (ulimit -n) or use fewer clients",
         args.producer_count(),
         args.member_count()
     )))

@@ -51,7 +51,10 @@ async fn read_only(
             let asked = async {
                 let mut leader = Connection::open(&layout.leaders[slot], &args.client()).await?;
                 let found = start_offsets(&mut leader, topic, &[partition]).await?;
-                found.get(&partition).copied().ok_or_else(|| format!("{topic}: no start is told"))
+                found
+                    .get(&partition)
+                    .copied()
+                    .ok_or_else(|| format!("{topic}: the broker returned no start offset"))
             };
             starts.push(asked.await.map_err(Failure::unreachable)?);
         }
@@ -122,7 +125,7 @@ async fn measured(args: Args, session: &Session) -> Result<(RunResult, ExitStatu
     let target = Target::of(&args).inspect_err(|_| output.abandon())?;
     let result = execute(&args, &target, session, output.dir()).await;
     let result = result.inspect_err(|_| output.abandon())?;
-    status!("the whole report: {}/report.html", output.dir().display());
+    status!("full report: {}/report.html", output.dir().display());
     for why in &result.invalid {
         status!("INVALID: {why}");
     }

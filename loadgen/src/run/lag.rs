@@ -140,7 +140,7 @@ impl LagSampler {
                 end_offsets(connection, &layout.topics[topic], &partitions).await
             };
             let found = within(ANSWER_WITHIN, asked).await;
-            let found = found.unwrap_or_else(|| Err("no answer in time".to_owned()));
+            let found = found.unwrap_or_else(|| Err("the request timed out".to_owned()));
             if found.is_err() {
                 self.connections.remove(&leader);
             }
@@ -152,7 +152,7 @@ impl LagSampler {
             None => Ok(ends),
             Some(slot) => {
                 let (topic, partition) = layout.place(slot);
-                Err(format!("the end of partition {partition} of {topic} is not known"))
+                Err(format!("the log end offset of {topic}-{partition} is unknown"))
             }
         }
     }
@@ -201,7 +201,7 @@ impl LagSampler {
         let mut committed = Vec::with_capacity(groups);
         for group in 0..groups {
             let found = within(ANSWER_WITHIN, self.committed(group)).await;
-            match found.unwrap_or_else(|| Err("no answer in time".to_owned())) {
+            match found.unwrap_or_else(|| Err("the request timed out".to_owned())) {
                 Ok(offsets) => committed.push(Some(offsets)),
                 Err(_) => {
                     // Asked anew next time, wherever it is then.

@@ -64,7 +64,7 @@ impl LivenessProbe {
                 Err(why) if clock::now() >= heard_at + self.limit => {
                     let seconds = clock::now().since(heard_at) as f64 / 1e9;
                     *self.gone.borrow_mut() =
-                        Some(format!("no broker has answered for {seconds:.1} s ({why})"));
+                        Some(format!("no broker has responded for {seconds:.1} s ({why})"));
                 }
                 Err(_) => {}
             }
@@ -81,7 +81,7 @@ impl LivenessProbe {
             match within(ANSWER_WITHIN, Connection::open(address, &self.settings)).await {
                 Some(Ok(_)) => return Ok(()),
                 Some(Err(why)) => last = why,
-                None => last = format!("broker {address} does not answer"),
+                None => last = format!("broker {address} does not respond"),
             }
         }
         Err(last)

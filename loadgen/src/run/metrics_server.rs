@@ -58,7 +58,7 @@ impl MetricsServer {
             &mut out,
             "records_total",
             "counter",
-            "Records by how far they got, warm-up included.",
+            "Number of records by state, including warm-up.",
         );
         for (state, count) in ["sent", "acknowledged", "consumed", "failed"].iter().zip(counts) {
             let _ = writeln!(out, "loadgen_records_total{{state=\"{state}\"}} {count}");
@@ -67,7 +67,7 @@ impl MetricsServer {
             &mut out,
             "planned_records_per_second",
             "gauge",
-            "What the schedule wants now; absent as fast as it goes.",
+            "Current target rate. Absent with --rate max.",
         );
         if let Some(planned) = sample.planned_per_s {
             let _ = writeln!(out, "loadgen_planned_records_per_second {planned}");
@@ -76,14 +76,14 @@ impl MetricsServer {
             &mut out,
             "measured_seconds",
             "gauge",
-            "Seconds of the measured time; below 0 in the warm-up.",
+            "Seconds since the measurement started. Negative during warm-up.",
         );
         let _ = writeln!(out, "loadgen_measured_seconds {}", sample.at_s);
         head(
             &mut out,
             "latency_seconds",
             "summary",
-            "From the planned send time, of the measured time so far.",
+            "Latency from the scheduled send time, since the measurement started.",
         );
         for (kind, latency) in [("produce", produce), ("end_to_end", e2e)] {
             for (_, percentile) in PERCENTILES {
@@ -105,7 +105,7 @@ impl MetricsServer {
             &mut out,
             "lag_records",
             "gauge",
-            "Records between the groups' positions and the ends of their partitions.",
+            "Consumer lag: log end offsets minus the group's positions.",
         );
         for (group, lag) in sample.lag_records.iter().enumerate() {
             let _ = writeln!(out, "loadgen_lag_records{{group=\"{group}\"}} {lag}");
@@ -129,7 +129,7 @@ async fn answer(socket: &Socket, text: &RefCell<String>) -> Option<()> {
     }
     let (status, body) = match buffer.bytes().starts_with(b"GET ") {
         true => ("200 OK", text.borrow().clone()),
-        false => ("405 Method Not Allowed", "GET is expected\n".to_owned()),
+        false => ("405 Method Not Allowed", "Only GET is supported.\n".to_owned()),
     };
     let answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",

@@ -221,8 +221,8 @@ impl<'t> Monitor<'t> {
         }
         if is_over {
             self.notes.push(format!(
-                "rates and latencies had not settled within {} s of warm-up: what was measured may be of a cluster that \
-                 was still getting there",
+                "throughput and latency did not stabilize within {} s of warm-up; the results may \
+                 not represent a steady state",
                 self.args.warmup.longest().as_secs()
             ));
         } else {
@@ -370,8 +370,8 @@ impl<'t> Monitor<'t> {
         let lag: i64 = sample.lag_records.iter().sum();
         let ms = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.2}"));
         let line = format!(
-            "{:>6.0} s {phase:<8} {target}/s planned {:.0}/s sent {:.0}/s acked {:.0}/s read | so far \
-             p50/p99 ms: produce {}/{} e2e {}/{} | lag {lag} failed {}",
+            "{:>6.0} s {phase:<8} {target}/s target {:.0}/s sent {:.0}/s acked {:.0}/s read | \
+             overall p50/p99 ms: produce {}/{} e2e {}/{} | lag {lag} failed {}",
             sample.at_s,
             sample.sent_per_s,
             sample.acked_per_s,
@@ -407,10 +407,14 @@ impl<'t> Monitor<'t> {
             (Ok(first), Asked::NotYet) => self.stages = Asked::Once(address, first),
             (Ok(last), Asked::Once(then, first)) => match last.since(&first) {
                 Some(found) if then == address => self.broker_stages = found,
-                _ => self.notes.push("the broker was another one at the end: no stages".into()),
+                _ => self.notes.push(
+                    "broker stage latencies are unavailable because the broker restarted".into(),
+                ),
             },
             (Ok(_), Asked::Done) => {}
-            (Err(why), _) => self.notes.push(format!("no stages of the broker: {why}")),
+            (Err(why), _) => {
+                self.notes.push(format!("broker stage latencies are unavailable: {why}"))
+            }
         }
     }
 

@@ -45,7 +45,11 @@ impl Proxy {
         brokers: usize,
         doors: Vec<ProxiedListener>,
     ) -> Result<(Self, Vec<u16>), Failure> {
-        let cannot = |error| Failure::unreachable(format!("no links between the brokers: {error}"));
+        let cannot = |error| {
+            Failure::unreachable(format!(
+                "cannot start the proxy between the embedded brokers: {error}"
+            ))
+        };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let (mut ways, mut found) = (Vec::new(), Vec::new());
         for door in doors {

@@ -18,16 +18,16 @@ use std::sync::Arc;
 /// `loadgen record`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct RecordArgs {
-    /// Brokers to start from, HOST:PORT[,..]
+    /// Bootstrap servers, HOST:PORT[,..]
     #[arg(long, env = "LOADGEN_BOOTSTRAP_SERVER", value_name = "HOST:PORT")]
     bootstrap_server: String,
-    /// File of Kafka's client properties, for a cluster with TLS or SASL
+    /// Kafka client properties file for TLS or SASL
     #[arg(long, env = "LOADGEN_COMMAND_CONFIG", value_name = "FILE")]
     command_config: Option<CommandConfig>,
-    /// Topic to look at; nothing of it is changed
+    /// Topic to record. loadgen only reads it
     #[arg(long)]
     topic: String,
-    /// How many of its last records to keep, over all partitions
+    /// Number of most recent records to read, over all partitions
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000), value_name = "N")]
     num_records: u64,
     /// File to write [default: TOPIC.csv]
@@ -44,7 +44,7 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus
     let (mut connection, _) = bootstrap(&args.bootstrap_server, &settings).await?;
     let view = describe(&mut connection, &args.topic).await.map_err(Failure::unreachable)?;
     let view = view.ok_or_else(|| {
-        Failure::usage(format!("--topic {}: there is none of this name with a leader", args.topic))
+        Failure::usage(format!("--topic {}: the topic does not exist or has no leader", args.topic))
     })?;
     let each = args.num_records.div_ceil(view.leaders.len() as u64) as i64;
     let salt = runtime::random::seed();
@@ -57,7 +57,7 @@ pub(crate) async fn run(args: RecordArgs, session: Session) -> Result<ExitStatus
         records.extend(read.map_err(Failure::unreachable)?);
     }
     if records.is_empty() {
-        return Err(Failure::usage(format!("--topic {}: there is no record in it", args.topic)));
+        return Err(Failure::usage(format!("--topic {}: the topic is empty", args.topic)));
     }
     records.sort_by_key(|record| record.at_ms);
     let path = args.output.unwrap_or_else(|| format!("{}.csv", args.topic).into());
@@ -77,7 +77,7 @@ fn told(records: &[Recorded], path: &str) -> String {
     );
     let keys: BTreeSet<u64> = records.iter().filter_map(|record| Some(record.key?.0)).collect();
     let mut out = format!(
-        "{path}: {} over {:.1} s, {:.0} B a value, {}\n",
+        "{path}: {} over {:.1} s, {:.0} B per value, {}\n",
         counted(records.len() as f64, "record"),
         span_ms as f64 / 1000.0,
         bytes as f64 / records.len() as f64,
@@ -85,7 +85,8 @@ fn told(records: &[Recorded], path: &str) -> String {
     );
     if small > 0 {
         out += &format!(
-            "{} values are smaller than {ENVELOPE_BYTES} B: a replay makes them as long, for their number and checksum\n",
+            "{} values are smaller than {ENVELOPE_BYTES} B; a replay pads them to fit the sequence \
+             number and checksum\n",
             thousands(small as f64)
         );
     }
@@ -101,7 +102,7 @@ async fn read_end(
     salt: u64,
 ) -> Result<Vec<Recorded>, String> {
     let mut connection = Connection::open(leader, settings).await?;
-    let named = |what: &str| format!("the {what} of partition {partition} of {topic} is not known");
+    let named = |what: &str| format!("the {what} offset of {topic}-{partition} is unknown");
     let ends = end_offsets(&mut connection, topic, &[partition]).await?;
     let starts = start_offsets(&mut connection, topic, &[partition]).await?;
     let end = *ends.get(&partition).ok_or_else(|| named("end"))?;

@@ -85,8 +85,8 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
     ])
     .areas(frame.area());
     let left = match (seen.phase, seen.left_s) {
-        ("drain", _) => "reading what is left".to_owned(),
-        (_, None) => "measuring begins once all has settled".to_owned(),
+        ("drain", _) => "draining".to_owned(),
+        (_, None) => "waiting for a steady state".to_owned(),
         (_, Some(left_s)) => format!("{left_s:.0} s left"),
     };
     let bold = Style::new().add_modifier(Modifier::BOLD);
@@ -96,24 +96,23 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
     let [numbers, course] =
         Layout::horizontal([Constraint::Length(34), Constraint::Min(10)]).areas(rates);
     let sample = seen.sample;
-    let planned = sample.planned_per_s.map_or_else(|| "as fast as it goes".to_owned(), thousands);
+    let planned = sample.planned_per_s.map_or_else(|| "unthrottled".to_owned(), thousands);
     let row = |name: &str, value: String| Row::new([name.to_owned(), value]);
     let rows = [
         row("planned", planned),
         row("sent", thousands(sample.sent_per_s)),
         row("acknowledged", thousands(sample.acked_per_s)),
-        row("read, all groups", thousands(sample.consumed_per_s)),
+        row("consumed, total", thousands(sample.consumed_per_s)),
         row("failed so far", thousands(sample.failed as f64)),
     ];
     let table = Table::new(rows, [Constraint::Length(17), Constraint::Length(14)]);
-    frame.render_widget(table.block(Block::bordered().title("records a second")), numbers);
+    frame.render_widget(table.block(Block::bordered().title("records per second")), numbers);
     let width = usize::from(course.width.saturating_sub(2));
     let all = seen.earlier.iter().chain([sample]).map(|sample| sample.acked_per_s as u64);
     let all: Vec<u64> = all.collect();
     let shown = &all[all.len().saturating_sub(width)..];
     let drawn = Sparkline::default().data(shown).style(Style::new().fg(Color::Cyan));
-    frame
-        .render_widget(drawn.block(Block::bordered().title("acknowledged, by the second")), course);
+    frame.render_widget(drawn.block(Block::bordered().title("acknowledged per second")), course);
 
     let latency = |name: &str, now: [Option<f64>; 2], all: &Latency| {
         let so_far = [50.0, 99.0, 99.9].map(|percentile| ms(all.percentile_ms(percentile)));
@@ -128,7 +127,7 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
     let head = Row::new(["ms", "p50 now", "p99 now", "p50", "p99", "p99.9", "max"]).style(bold);
     let table = Table::new(rows, [Constraint::Length(11); 7]).header(head);
     frame.render_widget(
-        table.block(Block::bordered().title("latency, now and measured")),
+        table.block(Block::bordered().title("latency, current and overall")),
         latencies,
     );
 
@@ -138,7 +137,7 @@ fn draw(frame: &mut Frame<'_>, about: &str, seen: &Seen<'_>) {
             let committed = committed.map_or_else(|| "-".to_owned(), |lag| thousands(lag as f64));
             Row::new([group.to_string(), thousands(*lag as f64), committed])
         });
-    let head = Row::new(["group", "records", "by commits"]).style(bold);
+    let head = Row::new(["group", "records", "committed"]).style(bold);
     let table = Table::new(rows, [Constraint::Length(11); 3]).header(head);
     frame.render_widget(table.block(Block::bordered().title("lag")), lag);
 

@@ -123,7 +123,7 @@ impl Target {
         let address = leads.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
         let embedded = self.embedded.borrow();
         let found = address.and_then(|address| embedded.as_ref()?.at(&address));
-        found.ok_or_else(|| "nobody leads".to_owned())
+        found.ok_or_else(|| "no partition has a leader".to_owned())
     }
 
     /// Kills an embedded broker, and starts it again after a while; `wipes`: without what it had.
@@ -163,9 +163,7 @@ impl Target {
                 return Ok(());
             }
         }
-        Err(Failure::unreachable(format!(
-            "a broker that was started again does not serve after {WITHIN:?}"
-        )))
+        Err(Failure::unreachable(format!("a restarted broker was not ready within {WITHIN:?}")))
     }
 
     /// Takes the power from all embedded brokers, and gives it back after a while.
@@ -218,7 +216,11 @@ impl Target {
                         Ok(Some(status)) if status.success() => return Ok(()),
                         Ok(Some(status)) => return Err(format!("{command:?} ended with {status}")),
                         Ok(None) if running.get() => timer::sleep(STEP).await,
-                        Ok(None) => return Err(format!("{command:?} still runs at the end")),
+                        Ok(None) => {
+                            return Err(format!(
+                                "{command:?} was still running when the run ended"
+                            ));
+                        }
                         Err(error) => return Err(error.to_string()),
                     }
                 }
@@ -236,7 +238,7 @@ async fn last(long: Duration, running: &Cell<bool>) -> Result<(), String> {
     // One that is to end with the load begins a moment late.
     match Duration::from_nanos(until.since(clock::now())) {
         left if left > long / 10 + 5 * STEP => {
-            Err(format!("the load was over {left:.1?} before it was to end"))
+            Err(format!("the load ended {left:.1?} before the fault's scheduled end"))
         }
         _ => Ok(()),
     }

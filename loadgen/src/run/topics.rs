@@ -59,7 +59,7 @@ async fn as_asked(
     let wanted = args.partitions as usize;
     if wanted != 1 && wanted != view.leaders.len() {
         return Err(Failure::usage(format!(
-            "topic {} has {} partitions, not --partitions {wanted}: leave the option out, or choose \
+            "topic {} has {} partitions, not --partitions {wanted}; omit the option or choose \
              another topic",
             view.name,
             view.leaders.len()
@@ -71,11 +71,11 @@ async fn as_asked(
     let settings = settings_of(connection, &view.name).await;
     for setting in &args.topic_config {
         let (key, value) = setting.split_once('=').expect("checked when parsed");
-        let found = settings.get(key).map_or("(not told)", String::as_str);
+        let found = settings.get(key).map_or("(unknown)", String::as_str);
         if found != value {
             return Err(Failure::usage(format!(
-                "topic {} has {key}={found}, not {value} as --topic-config asks: change it, or choose \
-                 another topic",
+                "topic {} has {key}={found}, but --topic-config requires {value}; change the setting \
+                 or choose another topic",
                 view.name
             )));
         }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 /// A generator is never more exact than this: a smaller delay of its own decides nothing.
 const OWN_DELAY_MS: f64 = 1.0;
 
-/// What can be compared, with its unit.
+/// The unit of an objective's metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unit {
     Milliseconds,
@@ -15,7 +15,7 @@ enum Unit {
     Count,
 }
 
-/// One objective.
+/// An objective: a metric, a comparison and a threshold.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Assertion {
     text: String,
@@ -75,7 +75,8 @@ impl FromStr for Assertion {
         let unit = unit_of(&metric).ok_or_else(|| {
             let others: Vec<_> = METRICS.iter().map(|(name, _)| *name).collect();
             format!(
-                "{metric:?} is not known: there are {}, each with .{}; and {}",
+                "unknown metric {metric:?}; the latency metrics are {}, each followed by .{}; the \
+                 others are {}",
                 LATENCIES.join(", "),
                 STATISTICS.join(", ."),
                 others.join(", ")
@@ -87,9 +88,9 @@ impl FromStr for Assertion {
             Unit::Count => number(&value),
         };
         let wanted = wanted.ok_or_else(|| match unit {
-            Unit::Milliseconds => format!("{value:?}: expected a time, as 25ms or 1.5s"),
-            Unit::Percent => format!("{value:?}: expected percent, as 99%"),
-            Unit::Count => format!("{value:?}: expected a number, as 0 or 100k"),
+            Unit::Milliseconds => format!("{value:?}: expected a duration, such as 25ms or 1.5s"),
+            Unit::Percent => format!("{value:?}: expected a percentage, such as 99%"),
+            Unit::Count => format!("{value:?}: expected a number, such as 0 or 100k"),
         })?;
         Ok(Self { text: compact, metric, comparison, wanted })
     }

@@ -12,18 +12,19 @@ pub(crate) const FORMAT: &str = "weir-loadgen-result";
 /// Raised whenever a field changes its meaning or goes away; fields may be added.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
-/// One run.
+/// The options of one run.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RunResult {
     pub(crate) format: String,
     pub(crate) format_version: u32,
-    /// Of loadgen.
+    /// The version of loadgen.
     pub(crate) version: String,
-    /// The commit that loadgen was built from; "+" if it runs in a checkout of it that has changes.
+    /// The commit that loadgen was built from, with "+" if it ran in a modified checkout of that
+    /// commit.
     pub(crate) commit: Option<String>,
     pub(crate) command: Vec<String>,
-    /// Every option, by its flag's name. Together with the seed they repeat the run.
+    /// All options by flag name. Together with the seed, they reproduce the run.
     pub(crate) options: BTreeMap<String, serde_json::Value>,
     pub(crate) run: String,
     pub(crate) seed: u64,
@@ -32,16 +33,16 @@ pub(crate) struct RunResult {
     pub(crate) broker: String,
     /// Whether loadgen started the broker itself.
     pub(crate) embedded: bool,
-    /// Which cluster it is, as far as it tells.
+    /// The identity that the cluster reports.
     #[serde(default)]
     pub(crate) cluster: ClusterFound,
-    /// Settings of the topic as the broker tells them, by name.
+    /// The topic configuration that the broker reports.
     pub(crate) topic_settings: BTreeMap<String, String>,
-    /// Load machines, besides the one that conducted.
+    /// The agents that generated the load, excluding the coordinator.
     pub(crate) agents: Vec<AgentClock>,
-    /// Records were sent by plan, whatever the broker did.
+    /// Whether records were sent on schedule, regardless of the broker's responses.
     pub(crate) open_loop: bool,
-    /// What latencies count from.
+    /// The point in time from which latencies are measured.
     pub(crate) latency_origin: String,
     pub(crate) environment: Environment,
     pub(crate) measured_s: f64,
@@ -50,49 +51,49 @@ pub(crate) struct RunResult {
     pub(crate) lag: Lag,
     pub(crate) batches: Batches,
     pub(crate) verification: Verification,
-    /// Errors by kind; those of records count records.
+    /// Error counts by kind. Errors that affect records are counted per record.
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) failed_records: u64,
-    /// Planned in the measured time and never handed over, because the generator could not.
+    /// Records scheduled during the measurement that the generator could not send.
     pub(crate) unsent_records: u64,
     pub(crate) resources: Resources,
-    /// Where time went within the broker, if it is Weir and tells (`--broker-metrics`).
+    /// Latency of each request stage inside a Weir broker (`--broker-metrics`).
     #[serde(default)]
     pub(crate) broker_stages: Vec<StageFound>,
     pub(crate) faults: Vec<FaultFound>,
-    /// What became of leaders and copies meanwhile.
+    /// Leader changes and ISR sizes during fault injection.
     #[serde(default)]
     pub(crate) copies: Option<CopiesFound>,
-    /// How transactions ended, if records were sent in some.
+    /// Transaction outcomes, if the run used transactions.
     #[serde(default)]
     pub(crate) transactions: Option<TransactionsFound>,
-    /// What came of a backlog, if one was asked for.
+    /// The outcome of `--backlog`, if it was set.
     #[serde(default)]
     pub(crate) backlog: Option<BacklogFound>,
     pub(crate) partitions: Vec<PartitionFound>,
-    /// One point a second.
+    /// One sample per second.
     pub(crate) series: Vec<Sample>,
     pub(crate) heat: Heat,
     pub(crate) objectives: Vec<Objective>,
-    /// Who could not keep up with the plan: generator or cluster; null: nobody.
+    /// The side that fell behind the schedule: generator, cluster, or null for neither.
     pub(crate) bottleneck: Option<String>,
-    /// Why the run does not count, if it does not.
+    /// The reasons why the run is invalid, if any.
     pub(crate) invalid: Vec<String>,
-    /// What to keep in mind.
+    /// Caveats for interpreting the result.
     pub(crate) notes: Vec<String>,
     pub(crate) verdict: String,
     pub(crate) exit_code: i32,
 }
 
-/// A cluster, by its own words.
+/// Information that the cluster reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ClusterFound {
     pub(crate) cluster_id: Option<String>,
-    /// How many there are; 0: not told.
+    /// The number of brokers, or 0 if unknown.
     pub(crate) brokers: usize,
-    /// What it says it is.
+    /// The broker software.
     pub(crate) software: String,
-    /// The features in force, with their levels.
+    /// The finalized features and their levels.
     pub(crate) features: BTreeMap<String, i16>,
     /// The I/O back end of the broker, if it is Weir and its metrics could be read.
     #[serde(default)]
@@ -103,56 +104,56 @@ pub(crate) struct ClusterFound {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct TransactionsFound {
     pub(crate) committed: u64,
-    /// As asked for.
+    /// Transactions aborted on purpose (`--abort-ratio`).
     pub(crate) aborted: u64,
-    /// Aborted because a batch failed, or ended in a way that nobody told.
+    /// Transactions that were aborted because a batch failed, or whose outcome is unknown.
     pub(crate) failed: u64,
-    /// From asking the coordinator to end one until it had.
+    /// The time that the coordinator took to commit or abort a transaction.
     pub(crate) end: LatencyFound,
 }
 
-/// A backlog that was made on purpose, and how it was read.
+/// The size of a deliberate backlog, and how fast consumers caught up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BacklogFound {
     pub(crate) wanted_bytes: f64,
-    /// How large it became: what was acknowledged while the groups stood still.
+    /// Bytes acknowledged while the consumer groups were paused.
     pub(crate) bytes: f64,
     pub(crate) records: u64,
-    /// Seconds that took; null: the measured time was over before.
+    /// Seconds taken to build the backlog, or null if the measurement ended first.
     pub(crate) grew_s: Option<f64>,
-    /// From this second of the measured time on it was read.
+    /// The second of the measurement at which consumers resumed.
     pub(crate) read_from_s: Option<f64>,
-    /// Seconds until every group had caught up; null: not in the measured time.
+    /// Seconds until every group caught up, or null if the measurement ended first.
     pub(crate) caught_up_s: Option<f64>,
-    /// Records read per second meanwhile, by all groups together.
+    /// Records consumed per second while catching up, summed over all groups.
     pub(crate) read_per_s: Option<f64>,
 }
 
-/// A load machine and how well its clock is known.
+/// An agent and the accuracy of its clock synchronization.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct AgentClock {
     pub(crate) address: String,
-    /// Half the shortest round trip: the clocks may differ by so much.
+    /// The maximum clock error, which is half the shortest round-trip time.
     pub(crate) clock_error_ms: f64,
 }
 
-/// The machine of the generator.
+/// The machine that ran loadgen.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Environment {
     pub(crate) cpu: String,
     pub(crate) cores: usize,
     pub(crate) memory_bytes: u64,
     pub(crate) kernel: String,
-    /// "virtual" where the CPU says that a hypervisor runs it.
+    /// "virtual" if the CPU reports a hypervisor.
     pub(crate) machine: String,
     pub(crate) clock_source: String,
     pub(crate) governor: String,
-    /// Of the embedded broker's data, or of the current directory.
+    /// The file system of the embedded broker's data, or of the current directory.
     pub(crate) file_system: String,
     pub(crate) disk: String,
-    /// Other work on the machine when the run began: runnable threads over the last minute.
+    /// The one-minute load average at the start of the run.
     pub(crate) load_before: f64,
-    /// Share of CPU time that the hypervisor kept during the run.
+    /// CPU steal time during the run, as a fraction.
     pub(crate) stolen_share: f64,
     /// The I/O back end of loadgen's producers and consumers: "io_uring" or "epoll".
     #[serde(default)]
@@ -162,28 +163,29 @@ pub(crate) struct Environment {
     pub(crate) io_fallback: Option<String>,
 }
 
-/// Records and bytes of the measured time.
+/// Throughput during the measurement.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Throughput {
-    /// Planned in the measured time; of these, handed over, acknowledged (at last), read by all groups together.
+    /// Records scheduled during the measurement. The sent, acknowledged and consumed counts refer
+    /// to these records; consumed is summed over all groups.
     pub(crate) offered_records: u64,
     pub(crate) sent_records: u64,
     pub(crate) acknowledged_records: u64,
     pub(crate) consumed_records: u64,
-    /// Goodput: acknowledgements that came in the measured time, at most as many as were planned in it.
+    /// Goodput: acknowledgements per second during the measurement, capped at the scheduled rate.
     pub(crate) acknowledged_per_s: f64,
-    /// By how much what was planned exceeds that: the queue of a cluster that cannot keep up.
+    /// The scheduled rate minus goodput. It is positive if the cluster cannot keep up.
     #[serde(default)]
     pub(crate) queue_growth_per_s: f64,
-    /// Read in the measured time, by all groups together.
+    /// Records consumed per second during the measurement, summed over all groups.
     pub(crate) consumed_per_s: f64,
-    /// Key and value of a record, on average.
+    /// The mean size of a record's key and value.
     pub(crate) record_bytes: f64,
-    /// Goodput as a share of what was planned; 1 at most.
+    /// Goodput as a fraction of the scheduled rate, at most 1.
     pub(crate) schedule_met: f64,
 }
 
-/// Percentiles in milliseconds; null with fewer than 10 samples beyond.
+/// Latency percentiles in milliseconds. A percentile is null if fewer than 10 samples exceed it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct LatencyFound {
     pub(crate) p50_ms: Option<f64>,
@@ -198,11 +200,11 @@ pub(crate) struct LatencyFound {
     pub(crate) mean_ms: Option<f64>,
     pub(crate) max_ms: f64,
     pub(crate) count: u64,
-    /// Of these, so many never ended (failed, never sent): theirs is a lower bound.
+    /// The number of records that failed or were never sent. Their latencies are lower bounds.
     pub(crate) open: u64,
-    /// From here on a percentile may be such a lower bound.
+    /// Percentiles at or above this value may be lower bounds.
     pub(crate) at_least_from_ms: Option<f64>,
-    /// (percentile, ms), steps that halve what is left.
+    /// Pairs of (percentile, ms). Each step halves the remaining tail.
     pub(crate) curve: Vec<(f64, f64)>,
 }
 
@@ -244,39 +246,39 @@ impl LatencyFound {
     }
 }
 
-/// All that is timed. Produce and end-to-end count from the planned send time.
+/// All latencies. Produce and end-to-end latency are measured from the scheduled send time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Latencies {
     pub(crate) produce: LatencyFound,
     pub(crate) end_to_end: LatencyFound,
-    /// From the request to its answer.
+    /// Time from sending a request to receiving its response.
     pub(crate) service: LatencyFound,
-    /// From a batch's first record to its request: linger and the client's queue.
+    /// Time from a batch's first record until its request is sent, including linger.
     pub(crate) client_queue: LatencyFound,
-    /// From plan to hand-over while the client's buffers were full, or it made up for that: the
-    /// cluster's back-pressure, not the generator's fault.
+    /// Backpressure: the delay behind schedule while the producer's buffers were full, or while it
+    /// caught up afterwards. It is attributed to the cluster.
     pub(crate) held_back: LatencyFound,
-    /// From plan to hand-over: the generator's own delay.
+    /// The delay behind schedule that the generator itself caused.
     pub(crate) generator_lateness: LatencyFound,
     pub(crate) warmup_produce: LatencyFound,
     pub(crate) warmup_end_to_end: LatencyFound,
 }
 
-/// How far consumers were behind, sampled: end offsets against positions, and against commits.
+/// Sampled consumer lag: log end offsets minus consumer positions, and minus committed offsets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Lag {
     pub(crate) interval_s: f64,
     pub(crate) samples: u64,
-    /// Those of the measured time, of which `groups` tell.
+    /// The number of samples during the measurement, which `groups` summarizes.
     #[serde(default)]
     pub(crate) samples_measured: u64,
     pub(crate) errors: u64,
     pub(crate) groups: Vec<GroupLag>,
-    /// Until every group had read to the end, counted from the last record; null: not in time.
+    /// Seconds from the last record until every group reached the log end, or null on timeout.
     pub(crate) drain_s: Option<f64>,
-    /// Records behind at the end, all groups and partitions.
+    /// The lag at the end of the run, summed over all groups and partitions.
     pub(crate) end_records: i64,
-    /// The partitions that were furthest behind, over time.
+    /// Lag over time for the partitions with the highest lag.
     pub(crate) worst: Vec<PlaceLag>,
 }
 
@@ -286,7 +288,7 @@ pub(crate) struct PlaceLag {
     pub(crate) group: usize,
     pub(crate) topic: String,
     pub(crate) partition: i32,
-    /// (second of the measured time, records)
+    /// Pairs of (second of the measurement, lag in records).
     pub(crate) points: Vec<(f64, f64)>,
 }
 
@@ -294,83 +296,86 @@ pub(crate) struct PlaceLag {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct GroupLag {
     pub(crate) group: usize,
-    /// Largest sum over the partitions, in the measured time.
+    /// The highest lag during the measurement, summed over partitions.
     pub(crate) max_records: i64,
     pub(crate) mean_records: f64,
     pub(crate) max_partition_records: i64,
     pub(crate) max_committed_records: i64,
     pub(crate) max_time_ms: f64,
-    /// Records per second by which it grew, by Theil and Sen, with its 95 % interval.
+    /// Lag growth in records per second (Theil-Sen estimate), with its 95% confidence interval.
     pub(crate) slope_per_s: Option<(f64, f64, f64)>,
     /// stable, growing, draining, or unknown with too few samples.
     pub(crate) trend: String,
 }
 
-/// What went over the wire.
+/// Batch and request statistics.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Batches {
     pub(crate) count: u64,
     pub(crate) records: u64,
-    /// As sent, with headers, after compression.
+    /// Bytes sent, including headers, after compression.
     pub(crate) bytes: u64,
     pub(crate) requests: u64,
     pub(crate) fetches: u64,
-    /// Keys and values over bytes as sent.
+    /// Key and value bytes divided by bytes sent.
     pub(crate) compression_ratio: f64,
-    /// Batches that were sent again.
+    /// The number of batch retries.
     pub(crate) retries: u64,
 }
 
-/// What became of each record.
+/// The results of record verification.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Verification {
-    /// Acknowledged and not there when all was read again; in partitions that lacked nothing then, and where nothing was read
-    /// again, those that a group never got, over all groups.
+    /// Acknowledged records that were missing in the final reread. For partitions that were
+    /// complete or not reread, this counts records that a group never received, summed over all
+    /// groups.
     pub(crate) lost: u64,
-    /// All partitions were read once more in the end.
+    /// Whether all partitions were reread after the run.
     #[serde(default)]
     pub(crate) read_again: bool,
-    /// There in the end, but never given to a group, which had read lost records at those offsets; over all groups.
+    /// Stored records that a group skipped because it had consumed records at the same offsets that
+    /// were later lost, summed over all groups.
     #[serde(default)]
     pub(crate) passed_over: u64,
-    /// Seen twice by a member though sent once.
+    /// Records that were sent once but that a consumer received twice.
     pub(crate) duplicated: u64,
     pub(crate) out_of_order: u64,
     pub(crate) damaged: u64,
-    /// Not acknowledged in the end, and yet there: allowed, nothing was promised.
+    /// Records that were stored but never acknowledged. This is not an error.
     pub(crate) unsure_stored: u64,
-    /// Sent again after a try whose end was unknown, and stored twice; no fault of the broker.
+    /// Records stored twice by a retry after an unknown outcome. This is not a broker error.
     pub(crate) repeated_by_retry: u64,
     pub(crate) reordered_by_retry: u64,
-    /// Of aborted transactions, and yet read by who reads only what was committed.
+    /// Records of aborted transactions that a read_committed consumer received.
     #[serde(default)]
     pub(crate) aborted_read: u64,
-    /// Seen by a group again after a rebalance.
+    /// Records redelivered to a group after a rebalance.
     pub(crate) redelivered: u64,
     pub(crate) assignments: u64,
     #[serde(default)]
     pub(crate) pauses: Pauses,
-    /// Not of this run.
+    /// Records that this run did not produce.
     pub(crate) foreign: u64,
-    /// Everything was consumed, so that loss is known.
+    /// Whether consumers reached the log end, so that the loss count is reliable.
     pub(crate) complete: bool,
-    /// The first ones of each consumer, and every lost span.
+    /// The first anomalies of each consumer, and every range of lost records.
     pub(crate) anomalies: Vec<Anomaly>,
 }
 
-/// The longest time that each consumer went without a record once it had some: a rebalance shows here.
+/// Each consumer's longest gap between records, which shows the effect of rebalances.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Pauses {
-    /// Of the consumer in the middle.
+    /// The median over all consumers.
     pub(crate) median_ms: f64,
-    /// Of the one that waited longest.
+    /// The maximum over all consumers.
     pub(crate) longest_ms: f64,
 }
 
-/// One thing that should not be.
+/// A verification failure.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Anomaly {
-    /// lost, duplicate, out of order, damaged record or damaged batch.
+    /// One of `lost`, `duplicate`, `out of order`, or for corrupt data `damaged record` or `damaged
+    /// batch`.
     pub(crate) kind: String,
     pub(crate) group: Option<usize>,
     pub(crate) topic: String,
@@ -381,114 +386,115 @@ pub(crate) struct Anomaly {
     pub(crate) records: u64,
 }
 
-/// CPU and memory in the measured time.
+/// CPU and memory usage during the measurement.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Resources {
     pub(crate) broker: Option<ProcessUsed>,
     pub(crate) loadgen: ProcessUsed,
 }
 
-/// Of one process.
+/// The resource usage of one process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ProcessUsed {
     pub(crate) cpu_s: f64,
     pub(crate) user_s: f64,
     pub(crate) system_s: f64,
-    /// Of what was acknowledged meanwhile; null if nothing was.
+    /// CPU seconds per acknowledged GB, or null if nothing was acknowledged.
     pub(crate) cpu_s_per_gb: Option<f64>,
     pub(crate) cpu_s_per_million_records: Option<f64>,
     pub(crate) resident_peak_bytes: u64,
     pub(crate) disk_write_bytes: u64,
 }
 
-/// A stage of requests within the broker, as its own histogram tells: values are the upper ends of buckets,
-/// true to a fifth.
+/// The latency of one request stage, from the broker's histogram. Values are bucket upper bounds,
+/// accurate to 20%.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct StageFound {
     pub(crate) stage: String,
     pub(crate) latency: LatencyFound,
 }
 
-/// Leaders and copies of the run's partitions, as metadata told them five times a second while faults were made.
+/// Leaders and ISRs of the run's partitions, polled five times per second during fault injection.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CopiesFound {
-    /// How often a partition was seen with another leader than before, or the same one anew.
+    /// The number of observed leader elections, including re-elections of the same broker.
     pub(crate) elections: u64,
-    /// Of each partition.
+    /// The replication factor.
     pub(crate) copies: usize,
-    /// The fewest that were in sync of any partition.
+    /// The smallest ISR size of any partition.
     pub(crate) in_sync_min: usize,
-    /// For so long before the load's end no broker told anything.
+    /// Seconds at the end of the load during which no broker returned metadata.
     #[serde(default)]
     pub(crate) unseen_s: f64,
 }
 
-/// A fault and what it did.
+/// An injected fault and its effect.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct FaultFound {
     pub(crate) fault: String,
-    /// The node.id of the broker that it met, if it met one of several.
+    /// The node.id of the affected broker, if the fault affected one of several.
     pub(crate) broker: Option<usize>,
-    /// Seconds of the measured time.
+    /// The start of the fault, in seconds since the start of the measurement.
     pub(crate) began_s: f64,
     pub(crate) ended_s: f64,
-    /// Longest time from then on in which a partition acknowledged nothing, as (from, to) in seconds.
+    /// The longest subsequent period in which a partition acknowledged nothing, as (from, to) in
+    /// seconds.
     pub(crate) outage_s: Option<(f64, f64)>,
-    /// No acknowledgement ended that: it lasted at least so long.
+    /// Whether the outage had not ended, which makes its duration a lower bound.
     #[serde(default)]
     pub(crate) outage_is_open: bool,
-    /// Seconds from its begin until acknowledgements were at 95 % of the plan again.
+    /// Seconds from the start of the fault until throughput returned to 95% of the scheduled rate.
     pub(crate) recovered_after_s: Option<f64>,
     pub(crate) error: Option<String>,
 }
 
-/// One partition's share.
+/// Statistics of one partition.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct PartitionFound {
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) leader: String,
     pub(crate) acknowledged_records: u64,
-    /// Largest of any group.
+    /// The highest lag of any group.
     pub(crate) max_lag_records: i64,
 }
 
-/// One second.
+/// The measurements of one second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Sample {
-    /// Its end; below 0 is warm-up.
+    /// The end of the interval. It is negative during warm-up.
     pub(crate) at_s: f64,
     pub(crate) planned_per_s: Option<f64>,
     pub(crate) sent_per_s: f64,
     pub(crate) acked_per_s: f64,
     pub(crate) consumed_per_s: f64,
-    /// So far.
+    /// The cumulative number of failed records.
     pub(crate) failed: u64,
     pub(crate) produce_p50_ms: Option<f64>,
     pub(crate) produce_p99_ms: Option<f64>,
     pub(crate) e2e_p50_ms: Option<f64>,
     pub(crate) e2e_p99_ms: Option<f64>,
     pub(crate) e2e_max_ms: Option<f64>,
-    /// Cores in use.
+    /// CPU cores used by the broker.
     pub(crate) broker_cores: Option<f64>,
     pub(crate) broker_resident_bytes: Option<u64>,
     pub(crate) loadgen_cores: f64,
-    /// Per group, by position and by commit; null where it could not be asked.
+    /// Lag per group, by position and by committed offset, or null if unavailable.
     pub(crate) lag_records: Vec<i64>,
     pub(crate) lag_committed_records: Vec<Option<i64>>,
     pub(crate) lag_time_max_ms: f64,
 }
 
-/// How many latencies fell between which edges in each second.
+/// Latency bucket counts for each second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Heat {
     pub(crate) edges_ms: Vec<f64>,
-    /// (second, counts: one more than edges)
+    /// Pairs of (second, bucket counts). There is one more bucket than there are edges.
     pub(crate) produce: Vec<(f64, Vec<u64>)>,
     pub(crate) end_to_end: Vec<(f64, Vec<u64>)>,
 }
 
-/// An objective and whether it was kept.
+/// An objective and whether the run met it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Objective {
     pub(crate) objective: String,
@@ -503,11 +509,11 @@ impl RunResult {
         let named = |why: String| format!("{}: {why}", path.display());
         let text = std::fs::read_to_string(path).map_err(|error| named(error.to_string()))?;
         let value: serde_json::Value =
-            serde_json::from_str(&text).map_err(|error| named(format!("no JSON: {error}")))?;
+            serde_json::from_str(&text).map_err(|error| named(format!("invalid JSON: {error}")))?;
         let version = value["format_version"].as_u64().unwrap_or(0);
         if value["format"] != FORMAT || !(1..=u64::from(FORMAT_VERSION)).contains(&version) {
             return Err(named(format!(
-                "{} {} is not {FORMAT} 1 to {FORMAT_VERSION}, which this loadgen reads",
+                "unsupported format {} {}; this loadgen reads {FORMAT} 1 to {FORMAT_VERSION}",
                 value["format"], value["format_version"]
             )));
         }

@@ -1,9 +1,9 @@
-//! Load from several machines: `loadgen agent` takes a share of a run that another loadgen conducts.
-//! Counts and histograms come back whole and are merged as those of threads are; percentiles never.
+//! Distributed load: `loadgen agent` performs part of a run for a coordinating loadgen. Agents
+//! return complete counts and histograms, because percentiles cannot be merged.
 //!
-//! One connection per run, messages of JSON, encrypted. The run's clock is the conductor's;
-//! an agent learns how far its own is from it by the shortest of many round trips, at the start and
-//! again at the end, and the report tells how well that is known.
+//! Each run uses one encrypted connection per agent, with JSON messages. Times refer to the
+//! coordinator's clock. The clock offset is estimated from the shortest of many round trips, at the
+//! start and at the end, and the report states its error.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
@@ -50,14 +50,14 @@ const TELL_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// An agent that is silent for longer is gone.
 const SILENT_MAX: Duration = Duration::from_secs(15);
 
-/// `loadgen agent`.
+/// Options of `loadgen agent`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct AgentArgs {
-    /// Address to listen on for conductors
+    /// Address on which to accept connections from a coordinating loadgen
     #[arg(long, default_value = "127.0.0.1:9400", value_name = "HOST:PORT")]
     listen: String,
-    /// File with what only your load machines know (openssl rand -hex 32 > FILE): who does not know it is not
-    /// served, and everything is encrypted by it. Needed but on the loopback address
+    /// File with a shared secret that authenticates and encrypts connections (openssl rand -hex 32
+    /// > FILE). Required unless the agent listens on a loopback address
     #[arg(long, env = "LOADGEN_AGENTS_SECRET", value_name = "FILE")]
     secret: Option<Secret>,
 }
@@ -132,7 +132,7 @@ impl Wire {
     }
 }
 
-/// Messages that came, and whether the other side is gone.
+/// Received messages, and whether the peer has disconnected.
 struct Inbox<T> {
     queue: RefCell<VecDeque<T>>,
     gone: RefCell<Option<String>>,
@@ -153,7 +153,7 @@ impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
                 let received = channel.receive(message_bytes_max).await;
                 let read = received.and_then(|message| {
                     serde_json::from_slice(&message)
-                        .map_err(|error| format!("not understood: {error}"))
+                        .map_err(|error| format!("malformed message: {error}"))
                 });
                 match read {
                     Ok(message) => filled.queue.borrow_mut().push_back(message),
@@ -189,7 +189,8 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
     let address = resolved.into_iter().next().ok_or_else(|| usage("no address".to_owned()))?;
     if args.secret.is_none() && !address.ip().is_loopback() {
         return Err(usage(
-            "whoever reaches it could make this machine send load: give --secret FILE".to_owned(),
+            "any host that can connect could generate load from this machine; set --secret FILE"
+                .to_owned(),
         ));
     }
     let secret = args.secret.clone().unwrap_or_default();
@@ -218,13 +219,13 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
         let peer = socket.peer_address().map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         say(format!("{peer} conducts"));
         let opened = within(ANSWER_WITHIN, Channel::accept(socket, &secret)).await;
-        let opened = opened.unwrap_or_else(|| Err("said nothing".to_owned()));
+        let opened = opened.unwrap_or_else(|| Err("the peer sent no message".to_owned()));
         let done = match opened {
             Ok(channel) => take_share(Rc::new(channel), &session).await,
             Err(why) => Err(why),
         };
         match done {
-            Ok(()) => say(format!("{peer} is done")),
+            Ok(()) => say(format!("{peer} finished its run")),
             Err(why) => say(format!("{peer}: {}", redaction::message(&why))),
         }
     }
@@ -236,12 +237,12 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     let share = loop {
         // Others wait for their turn: who says nothing has none.
         let ask = inbox.next_by(clock::now() + ANSWER_WITHIN).await?;
-        match ask.ok_or("said nothing")? {
+        match ask.ok_or("the peer sent no message")? {
             AgentRequest::Ping(number) => {
                 wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
             }
             AgentRequest::Prepare(share) => break *share,
-            _ => return Err("expected to be prepared first".to_owned()),
+            _ => return Err("protocol error: expected a prepare request first".to_owned()),
         }
     };
     let prepared = prepare(share);
@@ -278,7 +279,9 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
                     Some(AgentRequest::HoldConsumers(held)) => progress.hold_consumers(held),
                     Some(AgentRequest::Stop) => progress.stop(),
                     Some(AgentRequest::StopConsumers) => progress.stop_consumers(),
-                    Some(AgentRequest::Prepare(_)) => return Err("prepared twice".to_owned()),
+                    Some(AgentRequest::Prepare(_)) => {
+                        return Err("protocol error: duplicate prepare request".to_owned());
+                    }
                     None => {}
                 }
                 None
@@ -341,7 +344,7 @@ type Prepared = (Job, Arc<Payloads>, std::sync::mpsc::Receiver<Interval>);
 fn prepare(share: Share) -> Result<Prepared, String> {
     if share.version != env!("CARGO_PKG_VERSION") {
         return Err(format!(
-            "the conductor is loadgen {}, this agent {}: use the same",
+            "the coordinator runs loadgen {} and this agent runs {}; use the same version",
             share.version,
             env!("CARGO_PKG_VERSION")
         ));
@@ -369,7 +372,7 @@ fn prepare(share: Share) -> Result<Prepared, String> {
     Ok((job, payloads, received))
 }
 
-/// What is known of an agent.
+/// The coordinator's view of an agent's state.
 #[derive(Default)]
 struct Known {
     counts: [u64; 5],
@@ -422,7 +425,7 @@ async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), 
                 return Err(why.clone());
             }
             if clock::now() > sent + ANSWER_WITHIN {
-                return Err("no answer in time".to_owned());
+                return Err("the request timed out".to_owned());
             }
             timer::sleep(Duration::from_micros(50)).await;
         };
@@ -451,11 +454,11 @@ impl Coordinator {
             let resolved = resolved.ok_or_else(|| cannot("no address".to_owned()))?;
             let connected = within(ANSWER_WITHIN, Socket::connect(resolved)).await;
             let socket = connected
-                .ok_or_else(|| cannot("no answer in time".to_owned()))?
+                .ok_or_else(|| cannot("the request timed out".to_owned()))?
                 .map_err(|error| cannot(error.to_string()))?;
             let secret = job.args.agents_secret.clone().unwrap_or_default();
             let opened = within(ANSWER_WITHIN, Channel::open(socket, &secret)).await;
-            let opened = opened.unwrap_or_else(|| Err("no answer in time".to_owned()));
+            let opened = opened.unwrap_or_else(|| Err("the request timed out".to_owned()));
             let channel = Rc::new(opened.map_err(cannot)?);
             let known: Rc<RefCell<Known>> = Rc::default();
             let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
@@ -485,7 +488,7 @@ impl Coordinator {
             links.push(Link { address, wire, known, offset, error_ns });
         }
         if links.is_empty() {
-            return Err(Failure::usage("--agents names no agent, as HOST:PORT does"));
+            return Err(Failure::usage("--agents requires at least one HOST:PORT"));
         }
         Ok(Self { links })
     }
@@ -580,7 +583,7 @@ impl Link {
     fn is_lost(&self) -> Option<String> {
         let known = self.known.borrow();
         let silent = clock::now() > known.heard_at + SILENT_MAX && !known.done;
-        known.lost.clone().or_else(|| silent.then(|| "it says nothing any more".to_owned()))
+        known.lost.clone().or_else(|| silent.then(|| "the agent stopped responding".to_owned()))
     }
 
     /// Waits for what it found; nothing if it is gone.
@@ -590,7 +593,7 @@ impl Link {
                 return outcomes;
             }
             if clock::now() >= by {
-                self.known.borrow_mut().lose("it does not tell what it found".to_owned());
+                self.known.borrow_mut().lose("the agent did not return its results".to_owned());
             }
             if self.is_lost().is_some() {
                 return Vec::new();

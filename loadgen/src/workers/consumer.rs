@@ -43,7 +43,7 @@ fn latency(at: Nanos, planned: Nanos) -> u64 {
     at.0.saturating_sub(planned.0)
 }
 
-/// What a consumer found, for the report.
+/// A consumer's measurements and verification results.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ConsumerOutcome {
     /// From plan to receipt, measured window only.
@@ -131,7 +131,7 @@ pub(crate) fn group_id(run: u64, group: usize) -> String {
     format!("loadgen-{run:012x}-{group}")
 }
 
-/// Fetching that goes on until it is told to stop.
+/// A consumer's running fetch tasks, which continue until they are stopped.
 #[derive(Default)]
 struct Session {
     stop: Cell<bool>,
@@ -523,7 +523,7 @@ impl Consumer {
     }
 }
 
-/// Takes in the batches of one response.
+/// Verifies and times the batches of one fetch response.
 pub(super) struct Taker<'c> {
     consumer: &'c Consumer,
     delay_ns: u64,

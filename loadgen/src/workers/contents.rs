@@ -15,7 +15,7 @@ const HEADERS_MAX: usize = 32;
 /// What a header takes beyond its value, at most.
 const HEADER_OVERHEAD: usize = 16;
 
-/// Makes one record after the other; what was drawn last is in it.
+/// Generates record contents, and holds those of the latest record.
 pub(super) struct Contents {
     random: Random,
     keyed: bool,

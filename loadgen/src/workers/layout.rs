@@ -1,8 +1,8 @@
-//! The partitions of a run's topics, numbered through as slots.
+//! Numbers all partitions of a run's topics consecutively. Such a number is called a slot.
 
 use client::TopicView;
 
-/// Where slots are. A slot is a partition of one of the topics.
+/// Maps slots to topic partitions.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Layout {
     pub(crate) topics: Vec<String>,

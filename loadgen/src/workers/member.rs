@@ -1,5 +1,5 @@
-//! Membership in a consumer group: join, heartbeat, commit, leave. What is here of joining is the classic protocol, with
-//! eager rebalancing and the range assignor.
+//! Consumer group membership: join, heartbeat, commit and leave. This module joins with the classic
+//! protocol, eager rebalancing and the range assignor.
 
 use crate::options::args::{Args, GroupProtocol};
 use crate::workers::layout::Layout;
@@ -41,7 +41,7 @@ pub(crate) struct Member {
     pub(super) led: Led,
 }
 
-/// What a member of the consumer protocol knows beside its id and its epoch.
+/// The additional member state of the KIP-848 consumer protocol.
 #[derive(Default)]
 pub(crate) struct Led {
     /// The ids of the run's topics, in their order.
@@ -52,7 +52,7 @@ pub(crate) struct Led {
     pub(super) interval_ms: u64,
 }
 
-/// Why a step did not go through.
+/// The reason why a group operation failed.
 pub(super) enum Stop {
     /// The group is rebalancing, or does not know the member any more: join again.
     Rejoin,

@@ -91,7 +91,7 @@ impl WorkerPool {
                 let consumers: Vec<_> = workers.into_iter().map(make).collect();
                 runtime
                     .block_on(all(consumers.into_iter().map(Consumer::run)))
-                    .expect("only the twin stops")
+                    .expect("only the simulated runtime stops")
             });
             consumers.push(spawned.map_err(cannot_spawn)?);
         }
@@ -139,7 +139,7 @@ impl WorkerPool {
                         timer::sleep_until(start).await;
                         all(producers.into_iter().map(Producer::run)).await
                     })
-                    .expect("only the twin stops")
+                    .expect("only the simulated runtime stops")
             });
             self.producers.push(spawned.map_err(cannot_spawn)?);
         }
@@ -180,7 +180,7 @@ async fn gather<T>(threads: Vec<Work<T>>, what: &str, by: Nanos, lost: &mut Vec<
             timer::sleep(Duration::from_millis(5)).await;
         }
         if !thread.is_finished() {
-            lost.push(format!("a {what} thread does not end"));
+            lost.push(format!("a {what} thread did not stop"));
             continue;
         }
         match thread.join() {

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-/// One producer.
+/// The configuration and shared state of one producer.
 pub(crate) struct Producer {
     pub(crate) args: Arc<Args>,
     pub(crate) layout: Arc<Layout>,
@@ -30,7 +30,7 @@ pub(crate) struct Producer {
     pub(crate) intervals: Sender<Interval>,
 }
 
-/// What a producer found, for the report.
+/// A producer's counts and latency measurements.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct ProducerOutcome {
     pub(crate) number: usize,
@@ -99,7 +99,7 @@ pub(crate) struct TransactionsEnded {
     pub(crate) end: Latency,
 }
 
-/// The numbers of a producer in one partition.
+/// A producer's sequence numbers in one partition.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct SlotNumbers {
     pub(crate) sent: u64,

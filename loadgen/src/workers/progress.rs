@@ -57,7 +57,7 @@ pub(crate) enum Kind {
     EndToEnd,
 }
 
-/// What one worker found in a second.
+/// One worker's measurements for one second.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct Interval {
     pub(crate) kind: Kind,
@@ -75,14 +75,14 @@ impl Interval {
     }
 }
 
-/// Where a group is in a partition.
+/// A group's position in a partition.
 #[derive(Default)]
 pub(crate) struct PartitionPlace {
     pub(crate) position: AtomicI64,
     pub(crate) last_planned: AtomicU64,
 }
 
-/// Counters every thread sees; single numbers only, for show and for stopping.
+/// Counters shared by all threads, used to display progress and to stop the run.
 #[derive(Default)]
 pub(crate) struct Progress {
     pub(crate) sent: AtomicU64,

@@ -1,4 +1,4 @@
-//! Fetches without a group: one request and its answer, or a partition from one offset to another.
+//! Fetches without a consumer group: a single request, or an offset range of a partition.
 
 use client::Connection;
 use model::{ErrorCode, RecordBatch, TopicRef};

@@ -17,7 +17,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// longer than a broker's session lasts by default.
 const NEWS_WITHIN: Duration = Duration::from_secs(10);
 
-/// What the cluster has in the end.
+/// The records that the cluster still stores after the run.
 #[derive(Default)]
 pub(crate) struct Kept {
     /// By slot and producer.
@@ -45,7 +45,7 @@ impl Kept {
     }
 }
 
-/// Where the reading of a slot is.
+/// The progress of rereading one partition.
 struct Place {
     slot: usize,
     offset: i64,
@@ -87,7 +87,7 @@ impl Consumer {
             let mut moved_at = clock::now();
             while place.end.is_none_or(|end| place.offset < end) {
                 if stops() {
-                    return Err("it was interrupted".to_owned());
+                    return Err("the reread was interrupted".to_owned());
                 }
                 if believed_from.is_some_and(|from| clock::now() >= from) {
                     place.read_before = 0;
@@ -106,12 +106,12 @@ impl Consumer {
                     self.step(connection, &mut place, &mut kept, &mut outcome).await
                 };
                 let stepped = within(ANSWER_WITHIN, step).await;
-                let why = stepped.unwrap_or_else(|| Err("no answer in time".to_owned())).err();
+                let why = stepped.unwrap_or_else(|| Err("the request timed out".to_owned())).err();
                 if place.offset > before {
                     moved_at = clock::now();
                 } else if clock::now() >= moved_at + patience {
                     let (topic, partition) = self.layout.place(slot);
-                    let why = why.as_deref().unwrap_or("no records come");
+                    let why = why.as_deref().unwrap_or("the leader returned no records");
                     return Err(format!("{topic}-{partition} at offset {before}: {why}"));
                 }
                 if place.is_short {
@@ -140,10 +140,14 @@ impl Consumer {
         if place.end.is_none() {
             let start = start_offsets(connection, topic, &[partition]).await?.remove(&partition);
             let end = end_offsets(connection, topic, &[partition]).await?.remove(&partition);
-            let (start, end) = start.zip(end).ok_or("its leader does not tell where it ends")?;
+            let (start, end) =
+                start.zip(end).ok_or("the leader did not return the log end offset")?;
             place.is_short = end < place.read_before;
             if place.is_short {
-                return Err(format!("it ends at {end}, and was read up to {}", place.read_before));
+                return Err(format!(
+                    "the log ends at offset {end}, but was read up to {}",
+                    place.read_before
+                ));
             }
             if start > place.offset && place.may_be_trimmed {
                 // What was read of it so far would leave a gap.

@@ -63,7 +63,7 @@ struct InFlight {
     batches: Vec<SealedBatch>,
 }
 
-/// One leader's connection and what waits for it.
+/// The connection to one leader and the batches queued for it.
 struct Lane {
     address: String,
     link: RefCell<Option<Link>>,
@@ -85,7 +85,7 @@ struct Link {
     version: i16,
 }
 
-/// An idempotent producer, as the cluster knows it.
+/// The identity of an idempotent producer.
 pub(super) struct Known {
     pub(super) producer: model::Producer,
     /// Per slot, the number with which this epoch began.
@@ -373,7 +373,7 @@ impl BatchSender {
         let malformed = |error| format!("malformed produce response: {error}");
         let (_, body) = read_response_header(frame, ApiKey::Produce, version).map_err(malformed)?;
         let request = lane.in_flight.borrow_mut().pop_front();
-        let request = request.ok_or("a response nobody asked for")?;
+        let request = request.ok_or("unexpected response")?;
         let mut batches: VecDeque<SealedBatch> = request.batches.into();
         let layout = &self.producer.layout;
         let mut moved = false;

@@ -1,6 +1,5 @@
-//! Members of share groups (KIP-932): records are given to them one by one, also of one partition to several, and each is
-//! acknowledged. What they were given is verified by those rules: nothing is lost, and only what is given again comes
-//! twice.
+//! Share group consumers (KIP-932), which share partitions and acknowledge each record.
+//! Verification requires that no record is lost and that only redelivered records arrive twice.
 
 use super::consumer::{Consumer, ConsumerOutcome};
 use super::member::{Member, Stop, lost};
@@ -33,7 +32,7 @@ const RESOURCE_GROUP: i8 = 32;
 const RECORDS_MAX: i32 = 500;
 const BYTES_MAX: i32 = 50 * 1024 * 1024;
 
-/// What the fetchers of a member know of it.
+/// The member state that its fetch tasks share.
 #[derive(Default)]
 struct Working {
     /// What it is to fetch from.
@@ -43,7 +42,7 @@ struct Working {
     changed: Notify,
 }
 
-/// What a fetcher and its leader agree on.
+/// The state of a share session with one leader.
 #[derive(Default)]
 struct ShareSession {
     epoch: i32,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// A shorter time cannot be told from that between two answers.
 pub(crate) const OUTAGE_MIN_S: f64 = 0.05;
 
-/// In seconds of the measured time.
+/// A period without acknowledgements, in seconds since the start of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stall {
     pub(crate) from_s: f64,
@@ -14,7 +14,7 @@ pub(crate) struct Stall {
     pub(crate) is_open: bool,
 }
 
-/// Of one partition.
+/// Tracks the outstanding acknowledgements of one partition.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Owed {
     acknowledged_s: Option<f64>,

@@ -51,7 +51,7 @@ pub(crate) fn joined(mut spans: Vec<Span>) -> Vec<Span> {
     all
 }
 
-/// What one record tells.
+/// The classification of a consumed record by its sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     InOrder,

@@ -4,7 +4,7 @@ use crate::redaction;
 use std::path::Path;
 use std::str::FromStr;
 
-/// A machine that can be had.
+/// An instance type, with its resources and price.
 #[derive(Clone, Debug, PartialEq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Instance {
@@ -26,7 +26,7 @@ pub(super) struct Instance {
     pub(super) read_on: String,
 }
 
-/// A catalogue that was read.
+/// The instance types of a catalog file.
 #[derive(Clone, Debug, PartialEq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Catalogue {
@@ -46,7 +46,7 @@ impl FromStr for Catalogue {
         match read.instance.iter().find(|one| one.cores.min(one.memory_gb).min(one.disk_gb) <= 0.0)
         {
             Some(bad) => {
-                Err(format!("{path}: {}: cores, memory_gb and disk_gb are above 0", bad.name))
+                Err(format!("{path}: {}: cores, memory_gb and disk_gb must be above 0", bad.name))
             }
             None => Ok(read),
         }

@@ -68,7 +68,7 @@ impl Planning<'_> {
         if self.session.is_interrupted() {
             return Err(Failure {
                 ending: ExitStatus::Interrupted,
-                why: "interrupted: there is no plan".to_owned(),
+                why: "interrupted before the plan was complete".to_owned(),
             });
         }
         let mut words: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
@@ -143,17 +143,18 @@ pub(crate) async fn run(mut args: PlanArgs, session: Session) -> Result<ExitStat
         return planned(&mut args, measured, &output);
     }
     if args.run.consumer_count() == 0 {
-        return Err(Failure::usage("plan measures reading too: give --consumers above 0"));
+        return Err(Failure::usage("plan also measures consumers; set --consumers above 0"));
     }
     if args.run.brokers > 1 {
         return Err(Failure::usage(
-            "plan measures one broker, and what copies cost by itself: leave out --brokers, and give --copies",
+            "plan chooses the number of brokers to measure; omit --brokers, and set the replication \
+             factor with --replicas",
         ));
     }
     if args.run.bootstrap_server.is_some() && args.run.broker_pid.is_none() {
         return Err(Failure::usage(
-            "plan needs the broker's CPU time: leave out --bootstrap-server for the embedded broker, or \
-             give --broker-pid of one on this machine",
+            "plan needs the broker's CPU time; omit --bootstrap-server to use the embedded broker, \
+             or set --broker-pid for a local broker",
         ));
     }
     format!("e2e.p99<={}", args.objective)
@@ -173,7 +174,7 @@ async fn measure(planning: &Planning<'_>) -> Result<Measured, Failure> {
         return Err(Failure {
             ending: ExitStatus::ObjectiveMissed,
             why: format!(
-                "no rate keeps e2e.p99<={} here: there is nothing to plan from",
+                "no rate meets e2e.p99<={} on this machine; relax --objective",
                 args.objective
             ),
         });
@@ -290,12 +291,12 @@ fn about(base: &RunResult) -> Vec<(String, String)> {
         ("load", text::load_line(base)),
         (
             "cluster",
-            format!("{}{}", base.broker, if base.embedded { ", an embedded Weir" } else { "" }),
+            format!("{}{}", base.broker, if base.embedded { " (embedded Weir)" } else { "" }),
         ),
         ("machine", format!("{} x {}, {}", machine.cores, machine.cpu, machine.disk)),
         (
             "loadgen",
-            format!("{}, commit {}", base.version, base.commit.as_deref().unwrap_or("not known")),
+            format!("{}, commit {}", base.version, base.commit.as_deref().unwrap_or("unknown")),
         ),
     ]
     .map(|(name, value)| (name.to_owned(), value))

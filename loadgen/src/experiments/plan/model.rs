@@ -59,29 +59,31 @@ impl FromStr for Estimate {
             _ => None,
         };
         guess.ok_or_else(|| {
-            "expected a number, as 50k, or LOW..MIDDLE..HIGH, as 40k..50k..80k".to_owned()
+            "expected a number, such as 50k, or LOW..MIDDLE..HIGH, such as 40k..50k..80k".to_owned()
         })
     }
 }
 
-/// `loadgen plan`. The load's shape (record size, batches, linger, compression, acks, groups as fan-out)
-/// is said by the usual options.
+/// Options of `loadgen plan`. The ordinary run options define the workload: record size, batching,
+/// compression, acks and consumer groups.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct PlanArgs {
-    /// Compute from the measurements in a plan.json, for its target and nodes but for what is asked here; nothing is run
+    /// Reuse the measurements and inputs in this plan.json instead of measuring. Flags override its
+    /// inputs
     #[arg(long, value_name = "PLAN.JSON", help_heading = "Target")]
     pub(super) from: Option<PathBuf>,
     /// Mean records per second: a number, or LOW..MIDDLE..HIGH
     #[arg(long, default_value = "100k", help_heading = "Target")]
     pub(super) target_rate: Estimate,
-    /// The peak is so many times the mean
+    /// Ratio of the peak rate to the mean rate
     #[arg(long, default_value = "2", help_heading = "Target")]
     pub(super) peak_factor: Estimate,
-    /// How long records are kept: 7d, 24h
+    /// Retention time, such as 7d or 24h
     #[arg(long, default_value = "7d", value_parser = days, help_heading = "Target")]
     pub(super) retention: f64,
-    /// Copies of each record
+    /// Replication factor of the planned cluster
     #[arg(long, default_value_t = 3.0, value_parser = above_zero, help_heading = "Target")]
+    #[arg(visible_alias = "replicas")]
     pub(super) copies: f64,
     /// Growth per month, in percent
     #[arg(long, default_value_t = 0.0, help_heading = "Target")]
@@ -89,51 +91,52 @@ pub(crate) struct PlanArgs {
     /// Months to plan for
     #[arg(long, default_value_t = 12.0, help_heading = "Target")]
     pub(super) months: f64,
-    /// Brokers that may be away at the peak
+    /// Number of broker failures to tolerate at peak load
     #[arg(long, default_value_t = 1.0, help_heading = "Target")]
     pub(super) failures: f64,
-    /// Prometheus of a cluster in production, HOST:PORT: the plan is for its rates, peak, sizes and readers (by the names of
-    /// the JMX exporter's example for Kafka)
+    /// Read the rate, peak, record size and fan-out of a production cluster from this Prometheus
+    /// server (HOST:PORT). Metric names must follow the JMX exporter's example for Kafka
     #[arg(long, value_name = "HOST:PORT", help_heading = "Target")]
     pub(super) prometheus: Option<String>,
-    /// Labels that choose the cluster there, as 'cluster="orders"'
+    /// Label selector for the cluster, such as 'cluster="orders"'
     #[arg(long, default_value = "", value_name = "LABELS", help_heading = "Target")]
     pub(super) prometheus_selector: String,
-    /// How far to look back there: 7d, 24h
+    /// Time range to query, such as 7d or 24h
     #[arg(long, default_value = "7d", value_parser = days, value_name = "TIME", help_heading = "Target")]
     pub(super) prometheus_window: f64,
-    /// Take the processor time that production uses for true: a plan for its software, not for Weir
+    /// Calibrate the model to the CPU usage in production. The plan then applies to that cluster's
+    /// software instead of Weir
     #[arg(long, requires = "prometheus", help_heading = "Target")]
     pub(super) calibrate: bool,
-    /// End-to-end p99 to keep, as 25ms
+    /// End-to-end p99 latency objective, such as 25ms
     #[arg(long, default_value = "25ms", help_heading = "Target")]
     pub(super) objective: String,
 
-    /// Cores of a broker
+    /// CPU cores per broker
     #[arg(long, default_value_t = 8.0, value_parser = above_zero, help_heading = "Node")]
     pub(super) node_cores: f64,
-    /// Memory of a broker, in bytes, as 32G
+    /// Memory per broker in bytes, such as 32G
     #[arg(long, default_value = "32G", value_parser = bytes, help_heading = "Node")]
     pub(super) node_memory: f64,
-    /// Disk of a broker, in bytes
+    /// Disk capacity per broker in bytes
     #[arg(long, default_value = "2T", value_parser = bytes, help_heading = "Node")]
     pub(super) node_disk: f64,
-    /// Disk writes of a broker per second, in bytes
+    /// Disk write throughput per broker in bytes per second
     #[arg(long, default_value = "500M", value_parser = bytes, help_heading = "Node")]
     pub(super) node_disk_rate: f64,
-    /// Network of a broker per second and direction, in bytes (10 Gbit/s: 1250M)
+    /// Network bandwidth per broker and direction in bytes per second (10 Gbit/s is 1250M)
     #[arg(long, default_value = "1250M", value_parser = bytes, help_heading = "Node")]
     pub(super) node_network: f64,
-    /// Partition replicas of a broker
+    /// Maximum number of partition replicas per broker
     #[arg(long, default_value_t = 4000.0, value_parser = above_zero, help_heading = "Node")]
     pub(super) node_partitions: f64,
-    /// Catalogue of machines with their prices (benches/instances.toml is one): how many of each, and what they cost
+    /// Catalog of instance types and prices for a cost estimate, such as benches/instances.toml
     #[arg(long, value_name = "FILE", help_heading = "Node")]
     pub(super) instances: Option<Catalogue>,
-    /// Share of CPU and network to use at the peak
+    /// Target CPU and network utilization at peak load, as a fraction
     #[arg(long, default_value_t = 0.6, value_parser = share, help_heading = "Node")]
     pub(super) headroom: f64,
-    /// Share of the disk to fill
+    /// Target disk space utilization, as a fraction
     #[arg(long, default_value_t = 0.8, value_parser = share, help_heading = "Node")]
     pub(super) disk_fill: f64,
     #[command(flatten)]
@@ -172,7 +175,7 @@ impl PlanArgs {
 pub(super) fn days(text: &str) -> Result<f64, String> {
     let days = text.strip_suffix('d').and_then(number).map(|days| days * 86_400.0);
     let found = days.or_else(|| seconds(text).ok()).filter(|seconds| *seconds > 0.0);
-    found.ok_or_else(|| "expected a time, as 7d or 24h".to_owned())
+    found.ok_or_else(|| "expected a duration, such as 7d or 24h".to_owned())
 }
 
 pub(super) fn above_zero(text: &str) -> Result<f64, String> {
@@ -185,10 +188,10 @@ pub(super) fn bytes(text: &str) -> Result<f64, String> {
 
 pub(super) fn share(text: &str) -> Result<f64, String> {
     let found = number(text).filter(|share| (0.05..=1.0).contains(share));
-    found.ok_or_else(|| "expected a share from 0.05 to 1".to_owned())
+    found.ok_or_else(|| "expected a fraction from 0.05 to 1".to_owned())
 }
 
-/// What a broker was asked to do per second in one run, and the cores it used.
+/// A broker's workload per second and its CPU usage in one run.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct Observed {
     pub(super) name: String,
@@ -243,7 +246,7 @@ impl Observed {
     }
 }
 
-/// The fitted demands, in seconds of a core each, and what resampled runs made of them.
+/// The fitted CPU seconds per unit of work, with bootstrap estimates of their uncertainty.
 pub(super) struct Model {
     pub(super) demands: Vec<f64>,
     pub(super) resampled: Vec<Vec<f64>>,
@@ -305,7 +308,7 @@ impl Model {
     }
 }
 
-/// What is needed of one resource.
+/// The required amount of one resource.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(super) struct Need {
     pub(super) resource: &'static str,
@@ -324,7 +327,7 @@ pub(super) struct Inputs {
     pub(super) peak: f64,
 }
 
-/// What the load's shape costs a record, as measured.
+/// The measured per-record characteristics of the workload.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct Shape {
     pub(super) wire_bytes: f64,
@@ -413,7 +416,7 @@ pub(super) fn brokers(args: &PlanArgs, needs: &[Need]) -> (f64, &'static str) {
     ((counted + args.failures).max(args.copies.ceil()), most.resource)
 }
 
-/// Everything that was measured for a plan: others can be computed from it.
+/// All measurements behind a plan. `--from` reuses them for other inputs.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(super) struct Measured {
     /// When, where, on what, with which load.
@@ -441,7 +444,10 @@ impl Measured {
             serde_json::from_str(&text).map_err(|error| named(error.to_string()))?;
         let measured = plan.get_mut("measured").map(serde_json::Value::take);
         let measured = measured.ok_or_else(|| {
-            named("it holds no measurements: it is no plan.json, or of an older loadgen".to_owned())
+            named(
+                "the file has no measurements; it is not a plan.json, or an older loadgen wrote it"
+                    .to_owned(),
+            )
         })?;
         serde_json::from_value(measured).map_err(|error| named(error.to_string()))
     }

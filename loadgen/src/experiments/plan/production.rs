@@ -16,7 +16,7 @@ const BYTES_IN: &str = "kafka_server_brokertopicmetrics_bytesin_total";
 const BYTES_OUT: &str = "kafka_server_brokertopicmetrics_bytesout_total";
 const CPU: &str = "process_cpu_seconds_total";
 
-/// What was found there.
+/// The workload and CPU usage of a production cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Production {
     pub(super) records_per_s: f64,
@@ -48,8 +48,9 @@ pub(super) async fn ask(args: &PlanArgs, now_s: i64) -> Result<Option<Production
     let records = series(RECORDS_IN, "topic=\"\"").await?;
     if records.is_empty() {
         return Err(format!(
-            "--prometheus {address}: it knows no {RECORDS_IN}{{topic=\"\"}}, which the JMX exporter's example for Kafka tells: \
-             see --prometheus-selector, and how your brokers are asked"
+            "--prometheus {address}: found no series {RECORDS_IN}{{topic=\"\"}}; check \
+             --prometheus-selector, and that the brokers use the JMX exporter's example \
+             configuration for Kafka"
         ));
     }
     let bytes_in = series(BYTES_IN, "topic=\"\"").await?;
@@ -76,9 +77,9 @@ fn found(records: &[f64], bytes_in: &[f64], bytes_out: &[f64], cpu: &[f64]) -> O
 /// The values of the one series of a range query's answer; none if there is none.
 fn values(answer: &str) -> Result<Vec<f64>, String> {
     let answer: serde_json::Value =
-        serde_json::from_str(answer).map_err(|error| format!("no JSON: {error}"))?;
+        serde_json::from_str(answer).map_err(|error| format!("invalid JSON: {error}"))?;
     if answer["status"] != "success" {
-        return Err(answer["error"].as_str().unwrap_or("no success").to_owned());
+        return Err(answer["error"].as_str().unwrap_or("the query failed").to_owned());
     }
     let points = answer["data"]["result"][0]["values"].as_array().cloned().unwrap_or_default();
     let value = |point: &serde_json::Value| point[1].as_str()?.parse::<f64>().ok();
@@ -101,7 +102,8 @@ impl Production {
         let shape = measured.shape;
         measured.shape = Shape { wire_bytes: self.record_bytes, groups: self.groups, ..shape };
         let mut about = format!(
-            "{:.0} records/s of {:.0} B, peak {:.2} times the mean, read {:.2} times: rates, sizes and readers above are from there",
+            "{:.0} records/s of {:.0} B, peak {:.2} times the mean, fan-out {:.2}; the inputs above \
+             use these values",
             self.records_per_s, self.record_bytes, self.peak_factor, self.groups
         );
         if let Some(cores) = self.cores {
@@ -120,12 +122,13 @@ impl Production {
                 measured.shape.further_copy = Some(0.0);
             }
             let used = if args.calibrate {
-                "taken as true"
+                "the model is calibrated to this usage"
             } else {
-                "told for comparison; --calibrate plans by them"
+                "for comparison only; use --calibrate to apply it"
             };
             about += &format!(
-                "; its brokers use {cores:.2} cores, where {predicted:.2} are predicted for one copy ({used})"
+                "; its brokers use {cores:.2} cores, and the model predicts {predicted:.2} for \
+                 replication factor 1 ({used})"
             );
         }
         measured.about.push(("production".to_owned(), about));

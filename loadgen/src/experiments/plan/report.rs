@@ -20,7 +20,7 @@ pub(super) struct Plan<'p> {
     pub(super) output: &'p Output,
 }
 
-/// What the plan comes to.
+/// The recommended cluster size and its limiting factor.
 pub(super) struct Sized {
     pub(super) needed: Vec<Need>,
     pub(super) tornado: Vec<(String, f64, f64)>,
@@ -130,19 +130,20 @@ pub(super) fn verdict(plan: &Plan<'_>) -> String {
     let (runs, invalid) = (plan.measured.runs.len(), plan.measured.invalid_runs());
     if is_good(plan) {
         format!(
-            "Checked: broker CPU at {} records/s was predicted to {:+.1} % of what was measured. Not checked: disk, network \
-             and memory, which are computed from the inputs.",
+            "Checked: the predicted broker CPU at {} records/s differs from the measurement by \
+             {:+.1} %. Disk, network and memory are computed from the inputs and were not checked.",
             thousands(checked.rate),
             checked.miss * 100.0
         )
     } else if checked.miss.abs() <= MISS_MAX {
         format!(
-            "{invalid} OF THE {runs} RUNS THAT THIS RESTS ON DO NOT COUNT: the machine was too busy. Measure again before \
-             you rely on the broker's CPU."
+            "{invalid} OF THE {runs} UNDERLYING RUNS ARE INVALID because the machine was too busy. \
+             Measure again before you rely on the CPU estimate."
         )
     } else {
         format!(
-            "THE PREDICTION MISSED BY {:+.1} %: at {} records/s {:.2} cores were predicted, {:.2} measured. Do not rely on this plan.",
+            "THE PREDICTION MISSED BY {:+.1} %: at {} records/s, the model predicted {:.2} cores and \
+             the broker used {:.2}. Do not rely on this plan.",
             checked.miss * 100.0,
             thousands(checked.rate),
             checked.predicted_cores,
@@ -154,10 +155,11 @@ pub(super) fn verdict(plan: &Plan<'_>) -> String {
 pub(super) fn summary(plan: &Plan<'_>, sized: &Sized) -> String {
     let (args, [p10, p50, p90]) = (plan.args, sized.spread);
     let Sized { brokers: count, binding, partitions, peak, same, .. } = sized;
+    let binding = limit_label(binding);
     format!(
-        "{count:.0} brokers of {:.0} cores are enough in nine of ten draws of what is uncertain (P10 {p10:.0}, P50 {p50:.0}, \
-         P90 {p90:.0}), for {} records/s at the peak and {} away; bound by {binding} in {:.0} % of the draws; \
-         {partitions:.0} partitions.",
+        "{count:.0} brokers of {:.0} cores are enough with 90% confidence (P10 {p10:.0}, P50 \
+         {p50:.0}, P90 {p90:.0}) for a peak of {} records/s with {} down. The limiting factor is \
+         {binding} in {:.0} % of the simulations. Use {partitions:.0} partitions.",
         args.node_cores,
         thousands(*peak),
         counted(args.failures, "broker"),
@@ -168,49 +170,60 @@ pub(super) fn summary(plan: &Plan<'_>, sized: &Sized) -> String {
 /// What is known of the cost of copies.
 fn copies_note(plan: &Plan<'_>) -> String {
     match plan.measured.shape.further_copy {
-        _ if plan.args.copies <= 1.0 => "One copy of each record is planned.".to_owned(),
+        _ if plan.args.copies <= 1.0 => "The plan assumes replication factor 1.".to_owned(),
         Some(0.0) if plan.args.calibrate => {
-            "The processor time of production has its copies in it.".to_owned()
+            "The CPU usage measured in production already includes replication.".to_owned()
         }
         Some(share) => format!(
-            "Replication was measured, with three brokers on this machine at the light load: each further copy takes {:.0} % of \
-             the processor time of one.",
+            "Replication was measured with three local brokers under light load: each additional \
+             replica costs {:.0} % of the CPU time of the first.",
             share * 100.0
         ),
-        None => "Copies are counted as one fetch of every byte by each follower and one more write of it: replication itself \
-                 was not measured."
-            .to_owned(),
+        None => {
+            "Replication was not measured. The model assumes that each follower fetches and writes \
+            every byte once."
+                .to_owned()
+        }
     }
 }
 
 pub(super) fn notes(plan: &Plan<'_>, sized: &Sized) -> Vec<String> {
     let (args, checked) = (plan.args, &plan.measured.checked);
     let mut notes = vec![
-        format!("The knee of this machine: {} records/s keep end-to-end p99 within {} (a ladder, to a fifth; a rate that failed was tried twice). Latency at other sizes of machine is not predicted.", thousands(plan.measured.knee), args.objective),
-        format!("The demands fit the {} runs they come from to {:.1} % typically, {:.1} % at worst; all are then multiplied by {:.3}, so that the plain load lies where it was measured.", plan.measured.runs.len(), plan.model.typical * 100.0, plan.model.worst * 100.0, plan.measured.anchor),
+        format!("This machine sustains {} records/s with an end-to-end p99 within {} (accurate to 20%; \
+            failing rates were tried twice). The plan does not predict latency on other machines.", thousands(plan.measured.knee), args.objective),
+        format!("The CPU model fits its {} runs with a typical error of {:.1} % and a maximum of {:.1} %. \
+            It is then scaled by {:.3} to match the measured baseline workload.", plan.measured.runs.len(), plan.model.typical * 100.0, plan.model.worst * 100.0, plan.measured.anchor),
         copies_note(plan),
-        "Brokers with more cores than this machine are taken to scale by core, partitions being spread evenly; on this machine that was not measured.".to_owned(),
+        "The plan assumes that throughput scales linearly with cores and that partitions are spread \
+         evenly. This was not measured.".to_owned(),
     ];
     notes.push(match &plan.measured.usl {
         Some(usl) => format!(
-            "Universal Scalability Law over 1 to 16 connections with one request in flight each: lambda {:.0}/s, sigma {:.4}, kappa {:.6}; worst point off by {:.1} %. Over cores it cannot be told apart on {} cores.",
+            "Universal Scalability Law over 1 to 16 connections with one request in flight each: \
+             lambda {:.0}/s, sigma {:.4}, kappa {:.6}; maximum error {:.1} %. Scaling by core count \
+             cannot be fitted with {} cores.",
             usl.lambda, usl.sigma, usl.kappa, usl.worst_error * 100.0, runtime::thread::cpus().len()
         ),
         None => "The Universal Scalability Law could not be fitted.".to_owned(),
     });
     let per_core = sized.partitions / (sized.brokers * args.node_cores);
     if per_core < PARTITIONS_PER_CORE_MIN {
-        notes.push(format!("With {per_core:.1} partitions to a core some cores get twice the load of others: {:.0} partitions would even it out.", (PARTITIONS_PER_CORE_MIN * sized.brokers * args.node_cores).ceil()));
+        notes.push(format!(
+            "With {per_core:.1} partitions per core, some cores get twice the load of others. Use \
+            {:.0} partitions to balance it.",
+            (PARTITIONS_PER_CORE_MIN * sized.brokers * args.node_cores).ceil()
+        ));
     }
     if args.node_cores > 2.0 * runtime::thread::cpus().len() as f64 {
         notes.push(format!(
-            "EXTRAPOLATED: brokers of {:.0} cores from measurements on {}.",
+            "EXTRAPOLATED: the planned brokers have {:.0} cores, but the measured machine has {}.",
             args.node_cores,
             runtime::thread::cpus().len()
         ));
     }
     if !checked.objective_kept {
-        notes.push("The check did not keep the latency objective.".to_owned());
+        notes.push("The validation run missed the latency objective.".to_owned());
     }
     notes
 }
@@ -229,13 +242,13 @@ pub(super) fn inputs_table(plan: &Plan<'_>) -> Table {
     };
     let rows = [
         ("records per second, mean", guess(&args.target_rate)),
-        ("peak over mean", guess(&args.peak_factor)),
-        ("bytes of a record on the wire", format!("{:.0}", plan.measured.shape.wire_bytes)),
-        ("groups that read everything", format!("{:.0}", plan.measured.shape.groups)),
-        ("kept for", format!("{:.1} days", args.retention / 86_400.0)),
-        ("copies", format!("{:.0}", args.copies)),
-        ("growth", format!("{:.1} % a month, over {:.0} months", args.growth, args.months)),
-        ("brokers away at the peak", format!("{:.0}", args.failures)),
+        ("peak-to-mean ratio", guess(&args.peak_factor)),
+        ("record size on the wire, bytes", format!("{:.0}", plan.measured.shape.wire_bytes)),
+        ("consumer groups (fan-out)", format!("{:.0}", plan.measured.shape.groups)),
+        ("retention", format!("{:.1} days", args.retention / 86_400.0)),
+        ("replication factor", format!("{:.0}", args.copies)),
+        ("growth", format!("{:.1} % per month for {:.0} months", args.growth, args.months)),
+        ("broker failures tolerated at peak", format!("{:.0}", args.failures)),
         (
             "a broker",
             format!(
@@ -248,14 +261,14 @@ pub(super) fn inputs_table(plan: &Plan<'_>) -> Table {
             ),
         ),
         (
-            "of which are used",
+            "target utilization",
             format!(
-                "{:.0} % of CPU and rates, {:.0} % of the disk",
+                "{:.0} % of CPU and bandwidth, {:.0} % of disk space",
                 args.headroom * 100.0,
                 args.disk_fill * 100.0
             ),
         ),
-        ("end-to-end p99 to keep", plan.measured.objective.clone()),
+        ("end-to-end p99 objective", plan.measured.objective.clone()),
     ];
     let rows = rows.into_iter().map(|(name, value)| (name.to_owned(), value));
     let rows = rows.chain(plan.measured.about.iter().cloned());
@@ -274,9 +287,9 @@ pub(super) fn years_table(plan: &Plan<'_>) -> Table {
         } else {
             format!("after {}", counted(f64::from(year), "year"))
         };
-        vec![when, thousands(rate), format!("{count:.0}"), binding.to_owned()]
+        vec![when, thousands(rate), format!("{count:.0}"), limit_label(binding)]
     };
-    let head = &["", "records/s, mean", "brokers (P90)", "bound by"];
+    let head = &["", "records/s, mean", "brokers (P90)", "limited by"];
     Table { head, rows: (0..=years).map(row).collect() }
 }
 
@@ -296,7 +309,7 @@ fn machines_table(plan: &Plan<'_>) -> Table {
         let row = vec![
             machine.name.clone(),
             format!("{count:.0}"),
-            binding.to_owned(),
+            limit_label(binding),
             format!("{} {currency}", thousands(month)),
             format!("{:.4} {currency}", month / gb),
             format!("{}, {}", machine.source, machine.read_on),
@@ -305,12 +318,12 @@ fn machines_table(plan: &Plan<'_>) -> Table {
     }
     priced.sort_by(|a, b| a.0.total_cmp(&b.0));
     let head =
-        &["machine", "brokers (P90)", "bound by", "a month", "per GB written", "prices from"];
+        &["machine", "brokers (P90)", "limited by", "a month", "per GB written", "prices from"];
     Table { head, rows: priced.into_iter().map(|(_, row)| row).collect() }
 }
 
 pub(super) fn needs_table(sized: &Sized) -> Table {
-    let head = &["resource", "needed at the peak", "a broker gives", "brokers"];
+    let head = &["resource", "required at peak", "capacity per broker", "brokers"];
     let rows = sized
         .needed
         .iter()
@@ -319,7 +332,7 @@ pub(super) fn needs_table(sized: &Sized) -> Table {
                 format!(
                     "{}{}",
                     need.resource,
-                    if need.resource == sized.binding { " (binds)" } else { "" }
+                    if need.resource == sized.binding { " (limiting)" } else { "" }
                 ),
                 format!("{:.1} {}", need.amount, need.unit),
                 format!("{:.1} {}", need.per_broker, need.unit),
@@ -331,7 +344,7 @@ pub(super) fn needs_table(sized: &Sized) -> Table {
 }
 
 pub(super) fn demands_table(plan: &Plan<'_>) -> Table {
-    let head = &["a core's time for each", "fitted", "90 %"];
+    let head = &["CPU time per unit", "fitted", "90 %"];
     let rows = DEMANDS
         .iter()
         .enumerate()
@@ -415,11 +428,14 @@ pub(super) fn drawn_fit(plan: &Plan<'_>) -> String {
         .collect();
     let most = fit.iter().map(|point| point.0).fold(0.0, f64::max);
     lines(
-        &Chart::new("Fitted against measured", "broker cores measured", "fitted"),
+        &Chart::new("Fitted versus measured CPU", "broker cores measured", "fitted"),
         &[
             Line::new("runs", fit).dots(),
-            Line::new("check, not fitted", vec![(checked.measured_cores, checked.predicted_cores)])
-                .dots(),
+            Line::new(
+                "validation run (not fitted)",
+                vec![(checked.measured_cores, checked.predicted_cores)],
+            )
+            .dots(),
             Line::new("equal", vec![(0.0, 0.0), (most, most)]).dashed(),
         ],
     )
@@ -430,13 +446,13 @@ pub(super) fn drawn_knee(plan: &Plan<'_>) -> String {
         let matching = plan.measured.ladder.iter().filter(|point| point.2 == good);
         matching.filter_map(|point| Some((point.0, point.1?))).collect()
     };
-    let mut chart = Chart::new("The knee", "records/s (log)", "end-to-end p99, ms (log)");
+    let mut chart = Chart::new("Saturation point", "records/s (log)", "end-to-end p99, ms (log)");
     (chart.x_scale, chart.y_scale) = (Scale::Log, Scale::Log);
     lines(
         &chart,
         &[
-            Line::new("kept the objective", knee_points(true)).dots(),
-            Line::new("did not", knee_points(false)).dots(),
+            Line::new("objective met", knee_points(true)).dots(),
+            Line::new("objective missed", knee_points(false)).dots(),
         ],
     )
 }
@@ -466,8 +482,8 @@ pub(super) fn page(
     let machines = match tables[2].rows.is_empty() {
         true => String::new(),
         false => format!(
-            "<h2>What it costs</h2>{machines}<p>With disks as the needs ask for, without traffic between zones and work. \
-             Prices are those of the catalogue: correct it to yours.</p>"
+            "<h2>Cost</h2>{machines}<p>Costs include the required disks and exclude cross-zone \
+             traffic and labor. Edit the catalog to use your own prices.</p>"
         ),
     };
     let (fit, knee, usl) = (drawn_fit(plan), drawn_knee(plan), drawn_usl(plan));
@@ -476,12 +492,15 @@ pub(super) fn page(
         .map(|note| format!("<li>{}</li>", crate::report::charts::escape(note)))
         .collect();
     format!(
-        "{}<h1>Capacity plan</h1><p>{}</p>{}<h2>For which inputs</h2>{inputs}<h2>Year by year</h2>{years}{machines}<h2>What it takes</h2>{}<h2>What moves it</h2>{}<h2>Prediction and measurement</h2>{}{fit}<h2>Where it comes from</h2>{}{}{knee}{usl}<ul>{items}</ul>",
+        "{}<h1>Capacity plan</h1><p>{}</p>{}<h2>Inputs</h2>{inputs}<h2>Growth by \
+         year</h2>{years}{machines}<h2>Required \
+         resources</h2>{}<h2>Sensitivity</h2>{}<h2>Validation</h2>{}{fit}<h2>Model and \
+         measurements</h2>{}{}{knee}{usl}<ul>{items}</ul>",
         html::verdict(good, first),
         crate::report::charts::escape(summary),
         html::cards(&[
             ("brokers", format!("{:.0}", sized.brokers)),
-            ("bound by", sized.binding.to_owned()),
+            ("limited by", limit_label(sized.binding)),
             ("partitions", format!("{:.0}", sized.partitions)),
             ("P10 to P90", format!("{:.0} to {:.0}", sized.spread[0], sized.spread[2])),
         ]),
@@ -511,6 +530,11 @@ pub(super) fn json(plan: &Plan<'_>, sized: &Sized) -> serde_json::Value {
     })
 }
 
+/// Names a limiting factor for readers. `plan.json` calls the replication factor `copies`.
+fn limit_label(binding: &str) -> String {
+    if binding == "copies" { "replication factor" } else { binding }.to_owned()
+}
+
 /// Brokers, not rounded, when one input moves by a fifth.
 pub(super) fn sensitivity(plan: &Plan<'_>, middle: Inputs) -> Vec<(String, f64, f64)> {
     let shape = plan.measured.shape;
@@ -526,24 +550,24 @@ pub(super) fn sensitivity(plan: &Plan<'_>, middle: Inputs) -> Vec<(String, f64, 
     input("rate or peak factor", &|by| {
         most(plan.args, Inputs { rate: middle.rate * by, ..middle }, &shape, demands)
     });
-    input("bytes of a record on the wire (compression)", &|by| {
+    input("record size on the wire (compression)", &|by| {
         most(plan.args, middle, &Shape { wire_bytes: shape.wire_bytes * by, ..shape }, demands)
     });
     input("groups", &|by| {
         most(plan.args, middle, &Shape { groups: shape.groups * by, ..shape }, demands)
     });
-    input("CPU demands", &|by| {
+    input("CPU cost", &|by| {
         let demands: Vec<f64> = demands.iter().map(|demand| demand * by).collect();
         most(plan.args, middle, &shape, &demands)
     });
     let given: [(&str, fn(&mut PlanArgs, f64)); 7] = [
         ("retention", |args, by| args.retention *= by),
-        ("copies", |args, by| args.copies *= by),
+        ("replication factor", |args, by| args.copies *= by),
         ("growth", |args, by| args.growth *= by),
-        ("disk of a broker", |args, by| args.node_disk *= by),
-        ("disk writes of a broker", |args, by| args.node_disk_rate *= by),
-        ("cores of a broker", |args, by| args.node_cores *= by),
-        ("network of a broker", |args, by| args.node_network *= by),
+        ("disk space per broker", |args, by| args.node_disk *= by),
+        ("disk throughput per broker", |args, by| args.node_disk_rate *= by),
+        ("cores per broker", |args, by| args.node_cores *= by),
+        ("network bandwidth per broker", |args, by| args.node_network *= by),
     ];
     for (name, change) in given {
         input(name, &|by| {
