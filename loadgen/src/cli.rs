@@ -135,3 +135,13 @@ impl Cli {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "../../engine/weir/tests/common/reference_page.rs"]
+mod reference_page;
+
+#[test]
+fn the_reference_page_is_current() {
+    let text = reference_page::commands(&command(), &|_| true);
+    reference_page::check("loadgen-cli", "The loadgen command", &text);
+}

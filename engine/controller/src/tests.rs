@@ -622,7 +622,8 @@ fn decide<R: ControllerRequest>(controller: &mut Controller, request: &R) -> R::
 #[test]
 fn a_standalone_broker_limits_partitions_and_deletion_frees_names_and_partitions() {
     use ErrorCode::{InvalidTopicException, None, PolicyViolation, TopicAlreadyExists};
-    let controller = &mut Controller::standalone(State::default(), 1, Defaults::offline(), 1);
+    let controller =
+        &mut Controller::standalone(crate::state::State::default(), 1, Defaults::offline(), 1);
     let create = |controller: &mut Controller, name: &str, count| {
         let topic = CreatableTopic {
             name: name.to_owned(),

@@ -23,8 +23,16 @@ const ON_EPOLL: [&str; 9] = [
 const AS_CLUSTER_OF_ONE: [&str; 6] =
     ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
 /// Modules that the quick check runs.
-const QUICK: [&str; 7] =
-    ["admin", "answers", "bad_input", "command_line", "fetch", "records", "transactions"];
+const QUICK: [&str; 8] = [
+    "admin",
+    "answers",
+    "bad_input",
+    "command_line",
+    "fetch",
+    "records",
+    "reference",
+    "transactions",
+];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
 const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
 /// The package and the binary of `Group::Exclusive`.

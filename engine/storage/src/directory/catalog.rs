@@ -174,7 +174,7 @@ impl Catalog {
         assert_eq!(ids.len(), catalog.topics.len(), "each topic once");
         assert!(names.len() >= ids.len(), "each under a name of its own");
         assert_eq!(catalog.groups, first.groups, "what is set on groups is the newest");
-        assert_eq!(catalog.secured, first.secured, "and so are rights");
+        assert_eq!(catalog.secured, first.secured, "the newest catalog supplies the ACLs");
         LoadedCatalog { catalog, damaged: Vec::new(), renamed, is_behind }
     }
 
@@ -203,7 +203,7 @@ impl Catalog {
     ) -> Result<Vec<(PathBuf, StorageError)>, StorageError> {
         let too_long = || {
             StorageError::Unusable(
-                "a topic's name or the value of a setting is too long: 65,535 bytes at most".into(),
+                "a topic name or a setting's value is too long; the limit is 65,535 bytes".into(),
             )
         };
         let bytes = self.encode().ok_or_else(too_long)?;

@@ -23,6 +23,7 @@ mod open_files;
 mod overload;
 mod power_cut;
 mod records;
+mod reference;
 mod secured;
 mod sequences;
 mod shadow;

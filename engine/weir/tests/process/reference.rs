@@ -1,0 +1,147 @@
+//! Generates the reference pages from the tables that the broker itself uses.
+
+#[path = "../common/reference_page.rs"]
+mod page;
+
+use broker::config::kafka_settings::{Class, KAFKA_SETTINGS};
+use broker::config::{self, SETTINGS};
+use broker::observe::metrics::{METRICS, Metric};
+use metadata::alterations::{RESOURCE_BROKER, setting_of};
+use metadata::group_settings::GROUP_SETTINGS;
+use metadata::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
+use page::{check, code, commands, table};
+use std::collections::BTreeMap;
+use wire::api_key::{APIS, ASKED, Api};
+
+fn range(min: i64, max: i64) -> String {
+    match [i64::MAX, i32::MAX.into()].contains(&max) {
+        true => format!("≥ {min}"),
+        false => format!("{min} to {max}"),
+    }
+}
+
+fn values(kind: &Kind) -> String {
+    match kind {
+        Kind::Number(min, max) => range(*min, *max),
+        Kind::Ratio => range(0, 1),
+        Kind::Version => "a Kafka version".into(),
+        Kind::Flag => "boolean".into(),
+        Kind::Off => "false".into(),
+        Kind::Word(words) => words.join(", "),
+        Kind::Words(words) => format!("a list of {}", words.join(", ")),
+        Kind::Replicas => "`PARTITION:BROKER,…` or `*`".into(),
+        Kind::Start => "latest, earliest, `by_duration:DURATION`".into(),
+        Kind::TopicName => "a topic".into(),
+        Kind::AddressLimits => "`IP:COUNT,…`".into(),
+    }
+}
+
+#[test]
+fn broker_settings() {
+    let mut text = "Each setting is a key of the [configuration file](../operations/configuration.md) and a flag of \
+                    `weir serve`.\n`weir config set broker` changes a dynamic setting without a restart.\n\n".to_owned();
+    for group in SETTINGS.chunk_by(|a, b| a.heading == b.heading) {
+        let rows = group.iter().map(|setting| {
+            let dynamic = setting_of(RESOURCE_BROKER, setting.name).ok();
+            let values = match (setting.kind, dynamic) {
+                (config::Kind::Int(_, min, max) | config::Kind::Long(_, min, max), _) => {
+                    range(min, max)
+                }
+                (config::Kind::Flag, _) => "boolean".into(),
+                (config::Kind::OfTopics(_), Some(of_topics)) => values(&of_topics.kind),
+                (other, _) => code(other.value_name()),
+            };
+            let alias = setting.alias.map(|alias| format!(", `--{alias}`")).unwrap_or_default();
+            let name = code(setting.name) + &alias + dynamic.map_or("", |_| " (dynamic)");
+            [name, code(setting.default), values, setting.about.to_owned()]
+        });
+        text += &format!("## {}\n\n", group[0].heading);
+        text += &table(["Setting", "Default", "Values", "Description"], rows);
+    }
+    check("broker-settings", "Broker settings", &text);
+}
+
+#[test]
+fn topic_and_group_settings() {
+    let row = |one: &TopicSetting| {
+        let broker = code(one.from_broker.unwrap_or_default());
+        [code(one.name), code(one.default), broker, values(&one.kind), one.about.to_owned()]
+    };
+    let headings = ["Setting", "Default", "Broker default", "Values", "Description"];
+    let text = format!(
+        "`weir config set` and Kafka's admin clients change these settings without a restart.\n\n\
+         ## Topics\n\n{}## Groups\n\n{}",
+        table(headings, TOPIC_SETTINGS.iter().map(row)),
+        table(headings, GROUP_SETTINGS.iter().map(row))
+    );
+    check("topic-settings", "Topic and group settings", &text);
+}
+
+#[test]
+fn kafka_settings() {
+    let mut text = String::new();
+    for (class, heading, effect) in [
+        (
+            Class::Refused,
+            "Refused",
+            "The broker starts only if these are empty or have Kafka's default.",
+        ),
+        (Class::Noted, "Ignored with a warning", "The broker logs that these have no effect."),
+        (Class::Harmless, "Harmless", "These tune parts of Kafka that Weir does not have."),
+        (Class::Obeyed, "Obeyed", "See the [broker settings](broker-settings.md)."),
+    ] {
+        let mut by_reason: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (name, setting) in KAFKA_SETTINGS.iter().filter(|(_, one)| one.class == class) {
+            by_reason.entry(setting.reason).or_default().push(code(name));
+        }
+        let rows =
+            by_reason.into_iter().map(|(reason, names)| [reason.to_owned(), names.join(", ")]);
+        text += &format!("## {heading}\n\n{effect}\n\n{}", table(["Reason", "Settings"], rows));
+    }
+    check("kafka-settings", "How Weir treats Kafka's broker settings", &text);
+}
+
+#[test]
+fn metrics() {
+    let first_of_groups = METRICS.iter().position(|one| one.name == "weir_partition_end_offset");
+    let (broker, groups) = METRICS.split_at(first_of_groups.unwrap());
+    let row = |one: &Metric| [code(one.name), one.kind.into(), code(one.labels), one.help.into()];
+    let headings = ["Metric", "Type", "Labels", "Description"];
+    let text = format!(
+        "[Monitoring](../operations/monitoring.md) explains how to scrape these routes.\n\n\
+         ## /metrics\n\n{}## /metrics/groups\n\n{}",
+        table(headings, broker.iter().map(row)),
+        table(headings, groups.iter().map(row))
+    );
+    check("metrics", "Metrics", &text);
+}
+
+#[test]
+fn apis() {
+    let row = |api: &Api| {
+        [
+            (api.key as i16).to_string(),
+            api.name.into(),
+            format!("{}–{}", api.version_min, api.version_max),
+        ]
+    };
+    let headings = ["Key", "API", "Versions"];
+    let text = format!(
+        "[Limitations](../limitations.md) lists what differs from Kafka.\n\n\
+         ## Brokers\n\n{}## Controllers only\n\n{}",
+        table(headings, APIS.iter().map(row)),
+        table(headings, ASKED.iter().map(row))
+    );
+    check("apis", "Supported APIs", &text);
+}
+
+#[test]
+fn command_line() {
+    let is_listed =
+        |argument: &clap::Arg| !SETTINGS.iter().any(|one| argument.get_id() == one.name);
+    let text = format!(
+        "`weir serve` also takes every [broker setting](broker-settings.md) as a flag.\n\n{}",
+        commands(&weir::cli::command(), &is_listed)
+    );
+    check("weir-cli", "The weir command", &text);
+}
