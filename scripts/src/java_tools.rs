@@ -3,7 +3,7 @@
 
 use crate::compat::Broker;
 use crate::kafka;
-use crate::steps::top;
+use crate::steps::{free_address, top};
 use regex_lite::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -18,6 +18,11 @@ const SECONDS_MAX: &str = "40";
 /// A consumer that goes on beside what comes after it, and its kill -9.
 const BEGINS_BESIDE: &str = "bg";
 const ENDS_BESIDE: &str = "stop-bg";
+
+/// These cases need a metadata quorum, so their results come from a single-node KRaft cluster.
+const ON_KRAFT: [&str; 4] = ["features", "quorum", "cluster-unregister", "reassign-throttle"];
+/// This case creates the topic that `reassign-throttle` uses.
+const KRAFT_SETUP: &str = "second-create";
 
 /// Files that commands are given.
 const FILES: [(&str, &str); 6] = [
@@ -131,7 +136,7 @@ fn ask_all(
     let failed = |error: std::io::Error| format!("java: {error}");
     let mut beside: Option<Child> = None;
     let mut found = BTreeMap::new();
-    for case in cases.iter().filter(|case| case.name.contains(only)) {
+    for case in cases.iter().filter(|case| only.split('|').any(|part| case.name.contains(part))) {
         let args = command(libs, address, files, &case.args);
         if case.name == BEGINS_BESIDE {
             let mut java = Command::new("java");
@@ -171,6 +176,16 @@ fn ask_all(
     Ok(found)
 }
 
+fn start_kraft_node(data: &Path) -> Result<Broker, String> {
+    let (client, controller) = (free_address()?, free_address()?);
+    let listeners = format!("--listeners=PLAINTEXT://{client},CONTROLLER://{controller}");
+    let voters = format!("--controller.quorum.voters=1@{controller}");
+    Broker::start_release(
+        data,
+        &["--process.roles=broker,controller", "--node.id=1", &listeners, &voters],
+    )
+}
+
 /// Whether Weir's answer to each command is Kafka's. What differs and is not among `known` is told.
 pub(crate) fn run(
     home: &Path,
@@ -178,7 +193,7 @@ pub(crate) fn run(
     only: &str,
     known: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, bool>, String> {
-    let cases = cases()?;
+    let mut cases = cases()?;
     let libs = kafka::libs()?;
     let files: PathBuf = home.join("files");
     std::fs::create_dir_all(&files).map_err(|error| format!("{}: {error}", files.display()))?;
@@ -195,12 +210,17 @@ pub(crate) fn run(
         Ok(())
     })?;
     let broker = Broker::start_release(data, &["--group.initial.rebalance.delay.ms", "0"])?;
-    let found = ask_all(&cases, &libs, &broker.address, &files, only)?;
+    let mut found = ask_all(&cases, &libs, &broker.address, &files, only)?;
     broker.stop()?;
+    let node = start_kraft_node(&data.join("kraft"))?;
+    cases.retain(|case| case.name == KRAFT_SETUP || ON_KRAFT.contains(&case.name.as_str()));
+    let on_kraft = ask_all(&cases, &libs, &node.address, &files, only)?;
+    found.extend(on_kraft.into_iter().filter(|(name, _)| name != KRAFT_SETUP));
+    node.stop()?;
     let mut results = BTreeMap::new();
     for (name, wanted) in &wanted {
         let found = found.get(name).cloned().unwrap_or_default();
-        if found != *wanted && !known.contains_key(name) {
+        if found != *wanted && !(only.is_empty() && known.contains_key(name)) {
             println!("    differs: {name}");
             wanted.difference(&found).for_each(|line| println!("        Kafka: {line:.200}"));
             found.difference(wanted).for_each(|line| println!("        Weir:  {line:.200}"));

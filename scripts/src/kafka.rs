@@ -72,7 +72,7 @@ pub(crate) fn fetch(
     Ok(libs)
 }
 
-/// `bin/kafka-run-class.sh` in a directory laid out as Kafka's releases, with its jars beside it.
+/// `bin/kafka-run-class.sh` and `bin/kafka-acls.sh` in a directory laid out as Kafka's releases, with its jars beside it.
 pub(crate) fn lay_out(home: &Path) -> Result<(), String> {
     let libs = libs()?;
     let bin = home.join("bin");
@@ -82,6 +82,13 @@ pub(crate) fn lay_out(home: &Path) -> Result<(), String> {
     std::fs::create_dir_all(&bin).and_then(|()| std::fs::write(&script, text)).map_err(failed)?;
     let _ = std::fs::remove_file(home.join("libs"));
     std::os::unix::fs::symlink(&libs, home.join("libs")).map_err(failed)?;
+    let acls = bin.join("kafka-acls.sh");
+    let text = format!(
+        "#!/bin/sh\nexec '{}' org.apache.kafka.tools.AclCommand \"$@\"\n",
+        script.display()
+    );
+    std::fs::write(&acls, text).map_err(failed)?;
+    steps::make_executable(&acls)?;
     steps::make_executable(&script)
 }
 

@@ -2,11 +2,14 @@
 //! members come and go.
 
 use crate::compat::Broker;
+use crate::secured_cluster::{PASSWORD, SecuredCluster, USER};
 use crate::steps;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+/// The prefix of the tests that skip themselves without a SCRAM listener.
+const SCRAM_TESTS: &str = "TestSCRAMAuth";
 const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
 
 /// Builds `weir/tests/compat/witness.go` with franz-go, as `package@version`; returns the program.
@@ -34,11 +37,11 @@ pub(crate) fn run(
     if !steps::works("go", &["version"]) {
         return Err("kgo's tests need Go; install it".to_owned());
     }
-    let go = |args: &[&str], address: &str| {
+    let go = |args: &[&str], env: &[(&str, &str)]| {
         let output = Command::new("go")
             .args(args)
             .current_dir(home)
-            .env("KGO_SEEDS", address)
+            .envs(env.iter().copied())
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("go: {error}"))?;
@@ -48,13 +51,28 @@ pub(crate) fn run(
     std::fs::write(home.join("go.mod"), "module judge\n\ngo 1.24\n")
         .map_err(|error| format!("{}: {error}", home.display()))?;
     let _ = std::fs::remove_file(home.join("go.sum"));
-    go(&["get", "-t", &format!("{package}@v{version}")], "")?;
+    go(&["get", "-t", &format!("{package}@v{version}")], &[])?;
     // Its topics have three replicas where it is not told otherwise.
     let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
     let broker = Broker::start_release(data, &args)?;
     let pattern = if only.is_empty() { "." } else { only };
     let test = ["test", "-count=1", "-timeout=900s", "-json", "-run", pattern, package];
-    let (said, errors) = go(&test, &broker.address)?;
+    let (mut said, mut errors) = go(&test, &[("KGO_SEEDS", &broker.address)])?;
+    if SCRAM_TESTS.contains(only) || only.starts_with(SCRAM_TESTS) {
+        let cluster = SecuredCluster::start(home)?;
+        let (address, credentials) =
+            (cluster.address("SASL_PLAINTEXT"), format!("{USER}:{PASSWORD}"));
+        let env = [
+            ("KGO_SEEDS", address),
+            ("KGO_TEST_SCRAM_SEEDS", address),
+            ("KGO_TEST_SCRAM", &credentials),
+        ];
+        let (events, stderr) =
+            go(&["test", "-count=1", "-json", "-run", SCRAM_TESTS, package], &env)?;
+        said += &events;
+        errors += &stderr;
+        cluster.stop()?;
+    }
     let _ = std::fs::write(home.join("test.log"), said.clone() + &errors);
     broker.stop()?;
     let mut results = BTreeMap::new();

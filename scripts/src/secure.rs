@@ -261,7 +261,7 @@ fn loadgen(
 }
 
 /// An authority, and what it signed for the server and for a client.
-fn certificates(home: &Path) -> Done {
+pub(crate) fn certificates(home: &Path) -> Done {
     let sign = |name: &str, names: &str| {
         format!(
             "openssl req -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.csr && \

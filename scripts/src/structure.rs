@@ -15,7 +15,7 @@ pub(crate) const FUNCTION_LINES_MAX: usize = 70;
 const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 /// By how many lines all longer ones of a crate together may exceed that.
 const LONG_FUNCTIONS: &[(&str, usize)] =
-    &[("engine/runtime", 0), ("loadgen", 157), ("benches", 18), ("scripts", 4)];
+    &[("engine/runtime", 0), ("loadgen", 157), ("benches", 18), ("scripts", 2)];
 
 /// Handlers are given the rooms that they ask; only these know the shard itself: the way of data, and who hands out.
 const KNOW_THE_SHARD: &[&str] =

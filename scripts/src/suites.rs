@@ -4,8 +4,12 @@
 
 use crate::compat::Broker;
 use crate::python::install_python;
+use crate::secured_cluster::{self, PASSWORD, SecuredCluster, USER};
 use crate::steps::{self, Done, free_address, top, works};
-use crate::{connect, java_groups, java_suites, java_tools, kafka, kgo, mixed, secure, shadow};
+use crate::{
+    connect, java_groups, java_suites, java_tools, kafka, kgo, librdkafka_client, mixed, secure,
+    shadow,
+};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -57,11 +61,28 @@ struct Expected {
     left_out: BTreeMap<String, String>,
     /// What some tests are run with.
     with: BTreeMap<String, String>,
+    /// The tests or test files that run on the secured cluster, each with the listener that it uses.
+    secured: BTreeMap<String, String>,
 }
 
 impl Expected {
+    /// The listener of the secured cluster that a test uses, if it runs there.
+    fn listener_of(&self, test: &str) -> Option<&String> {
+        self.secured
+            .iter()
+            .find_map(|(prefix, listener)| test.starts_with(prefix).then_some(listener))
+    }
+
     /// Whether a test of librdkafka's runner has.
     fn has_passed(&self, name: &str, are_all_fine: bool, said: &str) -> bool {
+        let (name, subtest) = librdkafka_client::filters(name);
+        // A test also passes if the selected subtest skips itself or does not exist.
+        let has_run = |filter: String| {
+            said.lines().any(|line| line.contains(&filter) && line.contains(": PASS"))
+        };
+        if !subtest.is_none_or(has_run) {
+            return false;
+        }
         // Tests of one number are run together, also one that is left out, after which there may be no table.
         if self.left_out.contains_key(NOT_FOR_CONSUMERS[0].0) {
             return said.contains(&format!("Test {name} PASSED"));
@@ -102,6 +123,7 @@ impl Expected {
             passing: passing.ok_or_else(|| missing("passing"))?.iter().filter_map(texts).collect(),
             left_out: map("left_out"),
             with: map("with"),
+            secured: map("secured"),
         })
     }
 
@@ -249,7 +271,13 @@ pub(crate) fn librdkafka_source() -> Result<PathBuf, String> {
     std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
     let source = home.join(format!("librdkafka-{}", expected.version));
     let config = std::fs::read_to_string(source.join("Makefile.config")).unwrap_or_default();
-    if !source.join("src/librdkafka.a").exists() || !config.contains("WITH_RAPIDJSON=\ty") {
+    let has_features =
+        ["WITH_RAPIDJSON=\ty", "WITH_SSL=\ty"].iter().all(|line| config.contains(line));
+    if !source.join("src/librdkafka.a").exists() || !has_features {
+        if !Path::new("/usr/include/openssl/ssl.h").exists() && !steps::install_debian("libssl-dev")
+        {
+            return Err("librdkafka's tests need OpenSSL; install libssl-dev".into());
+        }
         // Some of its tests read statistics with it.
         let header = Path::new("/usr/include/rapidjson/schema.h");
         if !header.exists() && !steps::install_debian("rapidjson-dev") {
@@ -257,7 +285,7 @@ pub(crate) fn librdkafka_source() -> Result<PathBuf, String> {
         }
         let fetched = fetch_crate(&home, &expected.package, &expected.version)?;
         copy_dir(&fetched.join("librdkafka"), &source)?;
-        at(&source, "./configure", &["--disable-sasl", "--disable-ssl", "--disable-curl"])?;
+        at(&source, "./configure", &["--disable-gssapi", "--enable-ssl", "--disable-curl"])?;
         for dir in ["src", "src-cpp"] {
             at(&source, "make", &["-C", dir, "all", "-j2"])?;
         }
@@ -296,27 +324,27 @@ fn librdkafka(
     let broker = Broker::start_release(data, &flags)?;
     let strict = [&flags[..], &["--auto.create.topics.enable", "false"]].concat();
     let strict = Broker::start_release(&data.join("strict"), &strict)?;
-    let config = home.join("test.conf");
     let mut results = BTreeMap::new();
     for name in expected.passing.iter().filter(|name| name.contains(only)) {
         let start = Instant::now();
         let with = expected.with.get(name).map_or("-L", String::as_str);
         let broker = if with.contains("noautocreate") { &strict } else { &broker };
-        std::fs::write(&config, format!("bootstrap.servers={}\n", broker.address))
-            .map_err(|error| format!("{}: {error}", config.display()))?;
+        let mut runner = Command::new("timeout");
+        librdkafka_client::configure(&mut runner, home, &broker.address, "")?;
+        let start_cluster =
+            |name: &String| librdkafka_client::start_cluster(&mut runner, home, name);
+        let cluster = expected.listener_of(name).map(start_cluster).transpose()?;
         let version: &[&str] = if with.contains("-V") { &[] } else { &["-V", kafka_version] };
         // Each for itself, whole, and for at most so long.
-        let output = Command::new("timeout")
+        let output = runner
             .args(["-k", "5", "900", "./test-runner", "-p1", "-L"])
             .args(version)
             .args(with.split(' '))
             .current_dir(&tests)
             .env("LD_LIBRARY_PATH", "../src:../src-cpp")
-            .env("RDKAFKA_TEST_CONF", &config)
             .env("TEST_CONSUMER_GROUP_PROTOCOL", group_protocol)
-            .env("TESTS", name)
+            .envs(librdkafka_client::selection(name))
             .env("KAFKA_PATH", &kafka)
-            .env("BROKERS", &broker.address)
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("test-runner: {error}"))?;
@@ -324,14 +352,10 @@ fn librdkafka(
             + &String::from_utf8_lossy(&output.stderr);
         let said = without_colours(&said);
         let passed = expected.has_passed(name, output.status.success(), &said);
-        println!(
-            "    {} {:>4} s {name}",
-            if passed { "pass" } else { "FAIL" },
-            start.elapsed().as_secs()
-        );
-        if !passed {
-            let _ = std::fs::write(home.join(format!("{name}.log")), &said);
-        }
+        let verdict = if passed { "pass" } else { "FAIL" };
+        println!("    {verdict} {:>4} s {name}", start.elapsed().as_secs());
+        let _ = std::fs::write(home.join(format!("{name}.log")), &said);
+        cluster.map_or(Ok(()), SecuredCluster::stop)?;
         results.insert(name.clone(), passed);
     }
     strict.stop()?;
@@ -412,36 +436,78 @@ fn kafka_python(
         &format!("--advertised.listeners={listen}"),
     ];
     let broker = Broker::start_release(data, &args)?;
-    let mut results = BTreeMap::new();
-    let wanted: Vec<&String> = expected.passing.iter().filter(|n| n.contains(only)).collect();
-    let output = Command::new("timeout")
-        .args(["-k", "5", "1200", &python, "-m", "pytest", "-v", "-W", "ignore"])
-        .args([
-            "--timeout",
-            "90",
-            "--timeout-method=signal",
-            "--tb=short",
-            "-p",
-            "no:cacheprovider",
-        ])
-        .args(wanted.iter().map(|name| format!("test/integration/{name}")))
-        .current_dir(&source)
-        .env("KAFKA_URI", format!("kafka://{}", broker.address))
+    let is_secured = |name: &&String| expected.listener_of(name).is_some();
+    let (secured, standalone): (Vec<_>, Vec<_>) =
+        expected.passing.iter().filter(|name| name.contains(only)).partition(is_secured);
+    let mut command = pytest(&python, &source);
+    command.env("KAFKA_URI", format!("kafka://{}", broker.address));
+    let mut results = run_pytest(command, &standalone, &home.join("pytest.log"))?;
+    broker.stop()?;
+    if !secured.is_empty() {
+        results.extend(run_pytest_secured(pytest(&python, &source), &secured, home)?);
+    }
+    Ok(results)
+}
+
+fn pytest(python: &str, source: &Path) -> Command {
+    let mut command = Command::new("timeout");
+    command
+        .args(["-k", "5", "1200", python, "-B", "-m", "pytest", "-v", "-W", "ignore"])
+        .args(["--timeout=90", "--timeout-method=signal", "--tb=short", "-p", "no:cacheprovider"])
+        .current_dir(source)
         .env("KAFKA_VERSION", "4.1.0")
-        .env("PYTHONPATH", ".")
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| format!("pytest: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let _ = std::fs::write(home.join("pytest.log"), &said);
-    for name in wanted {
-        let passed = said.lines().any(|l| l.contains(&format!("/{name} ")) && l.contains("PASSED"));
+        .env("PYTHONPATH", format!(".:{}", top().join("scripts/tests").display()))
+        .stdin(Stdio::null());
+    command
+}
+
+fn run_pytest_secured(
+    mut command: Command,
+    tests: &[&String],
+    home: &Path,
+) -> Result<BTreeMap<String, bool>, String> {
+    let cluster = SecuredCluster::start(home)?;
+    // The TLS tests expect the CA certificate under this name.
+    std::fs::copy(cluster.directory.join("ca.pem"), cluster.directory.join("ca-cert"))
+        .map_err(|error| format!("{}: {error}", cluster.directory.display()))?;
+    for listener in ["PLAINTEXT", "SSL", "SASL_PLAINTEXT"] {
+        command.env(format!("CLUSTER_{listener}"), cluster.address(listener));
+    }
+    command
+        .args(["-p", "secured_cluster_plugin"])
+        .env_remove("KAFKA_URI")
+        .envs([("CLUSTER_USER", USER), ("CLUSTER_PASSWORD", PASSWORD)])
+        .env("CLUSTER_DIRECTORY", &cluster.directory)
+        .env("CLUSTER_PROGRAM", secured_cluster::program());
+    let results = run_pytest(command, tests, &home.join("pytest-secured.log"))?;
+    cluster.stop()?;
+    Ok(results)
+}
+
+fn run_pytest(
+    mut command: Command,
+    tests: &[&String],
+    log: &Path,
+) -> Result<BTreeMap<String, bool>, String> {
+    let mut results = BTreeMap::new();
+    // Without test names, pytest would run every test.
+    if tests.is_empty() {
+        return Ok(results);
+    }
+    command.args(tests.iter().map(|name| format!("test/integration/{name}")));
+    let output = command.output().map_err(|error| format!("pytest: {error}"))?;
+    let output = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let _ = std::fs::write(log, &output);
+    for &name in tests {
+        let passed = output
+            .lines()
+            .any(|line| line.contains(&format!("/{name} ")) && line.contains("PASSED"));
         println!("    {} {name}", if passed { "pass" } else { "FAIL" });
         results.insert(name.clone(), passed);
     }
-    broker.stop()?;
     Ok(results)
 }
+
 const SERVICE: &str = "class ExternalService:\n    def __init__(self, host, port):\n        \
                        self.host, self.port = host, port\n    def open(self): pass\n    \
                        def close(self): pass\n    def stop(self): pass\n    \
@@ -488,6 +554,9 @@ fn crate_tests(
         .env("TEST_BROKER_IMPL", "kafka")
         .env("KAFKA_CONNECT", &broker.address)
         .stdin(Stdio::null());
+    let cluster =
+        (!expected.secured.is_empty()).then(|| SecuredCluster::start(home)).transpose()?;
+    command.envs(cluster.iter().map(|one| ("KAFKA_SASL_CONNECT", one.address("SASL_PLAINTEXT"))));
     command.args(["--", "--test-threads=1"]);
     if !only.is_empty() {
         command.arg(only);
@@ -506,6 +575,7 @@ fn crate_tests(
             results.insert(name.to_owned(), verdict.starts_with("ok"));
         }
     }
+    cluster.map_or(Ok(()), SecuredCluster::stop)?;
     broker.stop()?;
     Ok(results)
 }
