@@ -2,59 +2,17 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
-mod audit;
-mod backends;
 mod bench;
 mod check;
 mod compat;
-mod connect;
-mod copies;
-mod cores;
-mod differential;
-mod dist;
-mod edits;
-mod exactly_once;
-mod idle;
-mod install_test;
-mod java_groups;
-mod java_suites;
-mod java_tools;
-mod kafka;
-mod kgo;
-mod librdkafka_client;
-mod licences;
-mod many;
-mod measure;
-mod mixed;
-mod mutants;
-mod operations;
-mod peers;
-mod profile;
-mod protocols;
-mod python;
-mod regressions;
-mod replicas;
-mod restart;
-mod results;
-mod rigs;
-mod seccomp;
-mod secure;
-mod secured_cluster;
-mod shadow;
-mod small;
-mod soak;
-mod stall;
-mod started;
-mod steps;
-mod structure;
-mod suites;
-mod switches;
-mod tail;
-mod tansu;
-mod three;
-mod tidy;
-mod versus;
+mod release;
+mod support;
 
+use crate::bench::{profile, regressions, results, scenarios};
+use crate::check::{mutants, simulations, soak, tidy};
+use crate::compat::{clients, differential, exactly_once, mixed_cluster, operations, suites};
+use crate::release::{audit, dist, install_test};
+use crate::support::seccomp;
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -269,26 +227,29 @@ fn main() -> ExitCode {
         Verb::Dist => dist::run().map(drop),
         Verb::InstallTest => install_test::run(),
         Verb::Tidy => tidy::run(),
-        Verb::Compat { suite: None, .. } => compat::run(),
+        Verb::Compat { suite: None, .. } => clients::run(),
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
         Verb::Procedures { only } => operations::procedures(&only),
         Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
-        Verb::Attack => rigs::attack(),
+        Verb::Attack => simulations::attack(),
         Verb::Differential { seed, runs, only, rights } => {
             differential::run(seed, runs, &only, rights)
         }
-        Verb::Sim { rig, seed, runs } => rigs::sim(&rig, seed, runs),
-        Verb::Kill { cycles, seed } => rigs::rig("storage::kill_9", "WEIR_KILLS", cycles, seed),
-        Verb::Mixed { kills } => mixed::run_apart(kills),
-        Verb::Chaos { troubles, seed } => {
-            suites::franz_go().and_then(|franz_go| mixed::run_chaos(troubles, seed, &franz_go))
+        Verb::Sim { rig, seed, runs } => simulations::sim(&rig, seed, runs),
+        Verb::Kill { cycles, seed } => {
+            simulations::rig("storage::kill_9", "WEIR_KILLS", cycles, seed)
         }
+        Verb::Mixed { kills } => mixed_cluster::run_apart(kills),
+        Verb::Chaos { troubles, seed } => suites::franz_go()
+            .and_then(|franz_go| mixed_cluster::run_chaos(troubles, seed, &franz_go)),
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
-        Verb::Overload { connections } => rigs::rig("bounded", "WEIR_CONNECTIONS", connections, 1),
+        Verb::Overload { connections } => {
+            simulations::rig("bounded", "WEIR_CONNECTIONS", connections, 1)
+        }
         Verb::PowerCut { images, seed } => {
-            rigs::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
+            simulations::rig("survives_a_power_cut", "WEIR_IMAGES", images, seed)
         }
         Verb::Mutants { only, runs, update, budget } => mutants::run(&only, runs, update, budget),
         Verb::Bench { counts: true, .. } => regressions::check_counts(),
@@ -299,7 +260,7 @@ fn main() -> ExitCode {
             regressions::compare_with(&commit, rounds)
         }
         Verb::Bench { scenario, rounds, .. } => {
-            bench::run(&scenario.expect("clap demands it"), rounds)
+            scenarios::run(&scenario.expect("clap demands it"), rounds)
         }
         Verb::Soak { minutes } => soak::run(minutes).map(drop),
         Verb::Profile { scenario, seconds } => profile::run(&scenario, seconds),

@@ -3,9 +3,10 @@
 use crate::check::jobs::{self, Job, run_all};
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test};
+use crate::check::tidy;
 use crate::check::{prerequisites, python_lint};
-use crate::steps::{self, Done};
-use crate::{seccomp, tidy};
+use crate::support::seccomp;
+use crate::support::steps::{self, Done};
 
 const CLIPPY: [&str; 7] =
     ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];

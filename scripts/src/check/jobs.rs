@@ -1,7 +1,7 @@
 //! Runs commands in parallel, each with a time limit and its output in a log file.
 
-use crate::seccomp;
-use crate::steps::{self, top};
+use crate::support::seccomp;
+use crate::support::steps::{self, top};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};

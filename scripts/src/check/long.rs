@@ -5,8 +5,8 @@ use crate::check::jobs::{Job, run_all};
 use crate::check::prerequisites;
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test};
-use crate::operations::RELEASES;
-use crate::steps::{Done, works};
+use crate::compat::operations::RELEASES;
+use crate::support::steps::{Done, works};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// The commit of the newest release, which criterion compares against.
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn every_suite_belongs_to_a_part() {
         let steps = schedule(<Part as clap::ValueEnum>::value_variants(), 0);
-        for suite in crate::suites::SUITES {
+        for suite in crate::compat::suites::SUITES {
             let runs_it =
                 |step: &Step| matches!(step, Step::Xtask(["compat", name], _) if *name == suite);
             assert!(steps.iter().any(runs_it), "{suite}");

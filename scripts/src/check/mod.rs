@@ -3,12 +3,18 @@
 mod gate;
 mod jobs;
 mod long;
+pub(crate) mod mutant_switches;
+pub(crate) mod mutants;
 mod prerequisites;
 mod python_lint;
 mod report;
+pub(crate) mod simulations;
+pub(crate) mod soak;
+pub(crate) mod structure;
 mod test_plan;
+pub(crate) mod tidy;
 
-use crate::steps::Done;
+use crate::support::steps::Done;
 use clap::ValueEnum;
 use long::Part;
 pub(crate) use long::parse_budget;

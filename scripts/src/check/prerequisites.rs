@@ -1,6 +1,6 @@
 //! System packages that tests need. CI installs them; elsewhere the tests that need one are skipped.
 
-use crate::steps::{self, Done, works};
+use crate::support::steps::{self, Done, works};
 
 /// A shell command that succeeds if the prerequisite is present, and its Debian package.
 const PACKAGES: [(&str, &str); 12] = [

@@ -3,8 +3,8 @@
 //! Files that `.ruff.toml` excludes are older than these checks and are left alone.
 
 use crate::check::report::Report;
-use crate::python::install_python;
-use crate::steps::{self, Done, top};
+use crate::support::python::install_python;
+use crate::support::steps::{self, Done, top};
 
 const CONFIG: &str = ".ruff.toml";
 const TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];

@@ -1,7 +1,7 @@
 //! The summary of a check: the time of each step, the failures, and everything that was skipped.
 
 use crate::check::jobs::{Finished, Status};
-use crate::steps::Done;
+use crate::support::steps::Done;
 use std::time::{Duration, Instant};
 
 /// Lines of a failed job's output that the summary repeats.

@@ -1,8 +1,8 @@
 //! Builds the workspace once, lists its tests, and turns them into jobs of one process per test.
 
 use crate::check::jobs::Job;
-use crate::mutants;
-use crate::steps::top;
+use crate::check::mutants;
+use crate::support::steps::top;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 

@@ -1,0 +1,79 @@
+//! Starts a cluster of three combined Weir nodes for benchmarks.
+
+use crate::bench::other_brokers::cpu_s;
+use crate::support::server_process::{Server, empty_home, start};
+use crate::support::steps::{free_address, top};
+use std::path::PathBuf;
+use std::process::Command;
+
+/// Their ids are 0 to 2.
+pub(crate) struct Three {
+    pub(crate) nodes: Vec<Server>,
+    /// Where clients reach them, with commas.
+    pub(crate) servers: String,
+    pub(crate) home: PathBuf,
+}
+
+impl Three {
+    /// Returns once all of them serve.
+    pub(crate) fn start() -> Result<Self, String> {
+        let home = empty_home()?;
+        let addresses = (0..6).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
+        let (brokers, controllers) = addresses.split_at(3);
+        let node = |at: usize| {
+            let dir = home.join(at.to_string());
+            std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
+            let mut node = Command::new(top().join("target/release/weir"));
+            node.args([
+                "serve",
+                "--process.roles=broker,controller",
+                "--default.replication.factor=3",
+            ])
+            .arg(format!("--node.id={at}"))
+            .arg(format!("--controller.quorum.bootstrap.servers={}", controllers.join(",")))
+            .arg(format!("--listeners={},CONTROLLER://{}", brokers[at], controllers[at]))
+            .arg(format!("--log.dirs={}/data", dir.display()));
+            start(&mut node, &dir, &controllers[at])
+        };
+        let nodes = (0..3).map(node).collect::<Result<_, _>>()?;
+        let three = Self { nodes, servers: brokers.join(","), home };
+        three.until_all_serve()?;
+        Ok(three)
+    }
+
+    pub(crate) fn until_all_serve(&self) -> Result<(), String> {
+        for _ in 0..600 {
+            if self.weir("cluster brokers").is_ok_and(|told| told.matches("serves").count() == 3) {
+                return Ok(());
+            }
+            std::thread::sleep(std::time::Duration::from_millis(200));
+        }
+        Err(format!("three brokers do not come together; see {}", self.home.display()))
+    }
+
+    /// What a command of `weir` prints.
+    pub(crate) fn weir(&self, words: &str) -> Result<String, String> {
+        let mut weir = Command::new(top().join("target/release/weir"));
+        weir.args(words.split(' ')).args(["-b", &self.servers]).current_dir(&self.home);
+        let output = weir.output().map_err(|error| format!("weir: {error}"))?;
+        match output.status.success() {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(format!("{words}: {}", String::from_utf8_lossy(&output.stderr))),
+        }
+    }
+
+    /// The result of a run of loadgen.
+    pub(crate) fn load(&self, name: &str, load: &str) -> Result<String, String> {
+        crate::bench::measure::loadgen_result(
+            load,
+            &self.servers,
+            self.nodes[0].0.id(),
+            &self.home.join(name),
+        )
+    }
+
+    /// CPU seconds of each so far.
+    pub(crate) fn cpu_s(&self) -> Result<Vec<f64>, String> {
+        self.nodes.iter().map(|node| cpu_s(node.0.id())).collect()
+    }
+}

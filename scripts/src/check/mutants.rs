@@ -1,0 +1,218 @@
+//! Removes each safety rule in a copy of the checkout, and requires a simulation or test to fail.
+//! Most mutants share one build and are enabled one at a time.
+
+use crate::check::mutant_switches::SWITCH;
+use crate::support::source_edits::{self, Edit, copy_checkout};
+use crate::support::steps::{Done, top};
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+/// The rigs, of which each is a test of `package_of` it.
+pub(crate) const RIGS: [&str; 8] =
+    ["storage", "node", "groups", "consumers", "compaction", "cluster", "replicated", "quorum"];
+/// Those that run whole brokers.
+const OF_BROKERS: [&str; 3] = ["cluster", "replicated", "quorum"];
+
+/// Whole brokers are a crate of their own: the rigs of rooms need not wait for a broker to be compiled.
+pub(crate) fn package_of(rig: &str) -> &'static str {
+    if OF_BROKERS.contains(&rig) { "sim_cluster" } else { "sim" }
+}
+
+struct Mutant {
+    edit: Edit,
+    /// The one that caught it.
+    seed: Option<i64>,
+    /// The rig of `sim` that is to notice: storage unless said.
+    rig: String,
+    /// The tests that catch it, where the rig cannot come to it.
+    by: Option<String>,
+}
+
+/// What the names of the rigs' main tests have in common.
+pub(crate) const RIG_TESTS: &str = "guarantees";
+const LIST: &str = "engine/sim/mutants.toml";
+
+/// A budget allows one mutant per this much time: the average of a rebuild and a run.
+const TIME_PER_MUTANT: Duration = Duration::from_secs(20);
+
+/// Where mutants are compiled: a copy of the checkout, and what cargo makes of it.
+struct Workshop {
+    copy: PathBuf,
+    target: PathBuf,
+    /// The mutant that is switched on, if one is.
+    switched: String,
+}
+
+/// Runs the mutants of the simulation `only`, or those whose name contains one of the texts between
+/// the `|` of `only`, each with at most `runs` seeds. `update` writes the seed that caught each
+/// mutant into the list. With a `budget` and no `only`, a random sample of all mutants runs.
+pub(crate) fn run(only: &str, runs: u64, update: bool, budget: Option<Duration>) -> Done {
+    let is_meant = |mutant: &Mutant| {
+        only.split('|').any(|only| mutant.rig == only || mutant.edit.name.contains(only))
+    };
+    let mut chosen: Vec<Mutant> = read()?.into_iter().filter(is_meant).collect();
+    if chosen.is_empty() {
+        return Err(format!("no mutant in {LIST} matches {only:?}"));
+    }
+    if let Some(budget) = budget.filter(|_| only.is_empty()) {
+        let (random, all) = (RandomState::new(), chosen.len());
+        chosen.sort_by_cached_key(|mutant| random.hash_one(&mutant.edit.name));
+        chosen.truncate(budget.as_secs().div_ceil(TIME_PER_MUTANT.as_secs()) as usize);
+        println!("    a random sample of {} of {all} mutants", chosen.len());
+    }
+    run_chosen(chosen, runs, update, budget.map(|budget| Instant::now() + budget))
+}
+
+/// A run of these takes as long as several of another.
+fn seeds_of(rig: &str, runs: u64) -> u64 {
+    match rig {
+        "compaction" => runs.div_ceil(10),
+        rig if OF_BROKERS.contains(&rig) => runs.div_ceil(4),
+        _ => runs,
+    }
+}
+
+fn run_chosen(chosen: Vec<Mutant>, runs: u64, update: bool, deadline: Option<Instant>) -> Done {
+    let text =
+        std::fs::read_to_string(top().join(LIST)).map_err(|error| format!("{LIST}: {error}"))?;
+    // Cargo tells crates of two checkouts apart by their directories alone: in one target a mutant would be taken for ours.
+    let target = top().join("target/mutants/target");
+    let mut place = Workshop { copy: copy_checkout("mutants")?, target, switched: String::new() };
+    let (switched, alone): (Vec<_>, Vec<_>) =
+        chosen.iter().partition(|mutant| mutant.edit.can_be_switched());
+    source_edits::apply_switched(switched.iter().map(|mutant| &mutant.edit), &place.copy)?;
+    let is_asked = |rig: &str| chosen.iter().any(|m| m.by.is_none() && m.rig == rig);
+    for rig in RIGS.into_iter().filter(|rig| is_asked(rig)) {
+        if place.test(rig, seeds_of(rig, runs.min(50)), None)?.is_some() {
+            return Err(format!("the rig {rig} fails without any mutant"));
+        }
+    }
+    let (mut missed, mut listed) = (Vec::new(), text);
+    for (number, mutant) in switched.iter().chain(&alone).enumerate() {
+        let (name, start) = (&mutant.edit.name, Instant::now());
+        if deadline.is_some_and(|deadline| start >= deadline) {
+            println!("    skipped: {} mutants: the time budget ran out", chosen.len() - number);
+            break;
+        }
+        if number < switched.len() {
+            place.switched.clone_from(name);
+        } else {
+            mutant.edit.apply(&copy_checkout("mutants")?)?;
+        }
+        // The seed that caught it before first: most changes leave it so.
+        let by_tests = match &mutant.by {
+            Some(package) => place.fails(package).map_err(|error| format!("{name}: {error}"))?,
+            None => false,
+        };
+        let rig = &mutant.rig;
+        let known = mutant.seed.filter(|_| mutant.by.is_none());
+        let caught = match known.map_or(Ok(None), |seed| place.test(rig, 1, Some(seed))) {
+            Ok(None) if mutant.by.is_none() => place.test(rig, seeds_of(rig, runs), None),
+            caught => caught,
+        };
+        let seconds = start.elapsed().as_secs_f64();
+        match caught.map_err(|error| format!("{name}: {error}"))? {
+            Some(seed) => {
+                println!("    caught by seed {seed:>4} in {seconds:>5.1} s: {name}");
+                listed = with_seed(&listed, name, seed);
+            }
+            None if by_tests => {
+                println!("    caught by tests in {seconds:>5.1} s: {name}");
+            }
+            None => {
+                println!("    MISSED by {runs} seeds, {seconds:>5.1} s: {name}");
+                missed.push(name.clone());
+            }
+        }
+    }
+    if update {
+        std::fs::write(top().join(LIST), listed).map_err(|error| format!("{LIST}: {error}"))?;
+    }
+    if missed.is_empty() { Ok(()) } else { Err(format!("missed: {}", missed.join("; "))) }
+}
+
+/// Mutants whose text the code holds no more, or more than once.
+pub(crate) fn stale() -> Result<Vec<String>, String> {
+    source_edits::stale(LIST, "mutant")
+}
+
+fn read() -> Result<Vec<Mutant>, String> {
+    let mutant = |edit: Edit| Mutant {
+        seed: edit.number("seed"),
+        rig: edit.text("rig").unwrap_or("storage").to_owned(),
+        by: edit.text("by").map(str::to_owned),
+        edit,
+    };
+    Ok(source_edits::read(LIST, "mutant")?.into_iter().map(mutant).collect())
+}
+
+fn with_seed(text: &str, name: &str, seed: i64) -> String {
+    let mut out = String::new();
+    let mut inside = false;
+    for line in text.lines() {
+        if line.starts_with("[[mutant]]") {
+            inside = false;
+        }
+        if inside && line.starts_with("seed = ") {
+            continue;
+        }
+        out.push_str(line);
+        out.push('\n');
+        if line.starts_with("name = ") && line.contains(name) {
+            inside = true;
+            out.push_str(&format!("seed = {seed}\n"));
+        }
+    }
+    out
+}
+
+impl Workshop {
+    fn cargo(&self, args: &[&str]) -> Command {
+        let mut cargo = Command::new("cargo");
+        cargo.args(["test", "--quiet", "-p"]).args(args).current_dir(&self.copy);
+        cargo
+            .env("CARGO_TARGET_DIR", &self.target)
+            .env(SWITCH, &self.switched)
+            .stdin(Stdio::null());
+        cargo
+    }
+
+    /// Whether a package's tests fail; `package` may go on with which of them, as `--test name`.
+    fn fails(&self, package: &str) -> Result<bool, String> {
+        let args: Vec<&str> = package.split_whitespace().collect();
+        let output = self.cargo(&args).output().map_err(|error| format!("cargo: {error}"))?;
+        // Not that it does not build. A test that aborts fails too.
+        let said = String::from_utf8_lossy(&output.stderr);
+        match output.status.success() || said.contains("test failed, to rerun") {
+            true => Ok(!output.status.success()),
+            false => Err(format!("does not build:\n{said}")),
+        }
+    }
+
+    /// The first seed that fails, if one does.
+    fn test(&self, rig: &str, runs: u64, seed: Option<i64>) -> Result<Option<i64>, String> {
+        let rig = [package_of(rig), "--test", rig];
+        let build = self.cargo(&[&rig[..], &["--no-run"]].concat()).output();
+        let build = build.map_err(|error| format!("cargo: {error}"))?;
+        if !build.status.success() {
+            return Err(format!("does not build:\n{}", String::from_utf8_lossy(&build.stderr)));
+        }
+        let mut command = self.cargo(&[&rig[..], &[RIG_TESTS]].concat());
+        command.env("WEIR_RUNS", runs.to_string());
+        if let Some(seed) = seed {
+            command.env("WEIR_SEED", seed.to_string());
+        }
+        let output = command.output().map_err(|error| format!("cargo: {error}"))?;
+        if output.status.success() {
+            return Ok(None);
+        }
+        let said =
+            String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        let seed = said
+            .lines()
+            .find_map(|line| line.split_once("seed ")?.1.split_once(" failed")?.0.parse().ok());
+        seed.map(Some).ok_or(format!("failed without naming a seed:\n{said}"))
+    }
+}

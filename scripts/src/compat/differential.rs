@@ -1,0 +1,59 @@
+//! Sends the same requests to Weir and Apache Kafka and compares the responses. The test is
+//! engine/weir/tests/differential.rs, and compat/differences.toml beside it lists the accepted
+//! differences.
+
+use crate::support::kafka;
+use crate::support::steps::{self, Done};
+
+/// What makes the answers of a run those of every run: nothing is deleted by the clock, no feature is on that needs
+/// several brokers.
+const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.ms=100000000\nnum.partitions=1\n\
+     share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
+     group.consumer.max.session.timeout.ms=3600000\ngroup.consumer.session.timeout.ms=1800000\n\
+     group.share.max.session.timeout.ms=3600000\ngroup.share.session.timeout.ms=1800000\n\
+     group.streams.max.session.timeout.ms=3600000\ngroup.streams.session.timeout.ms=1800000\n\
+     group.streams.initial.rebalance.delay.ms=0\ngroup.consumer.assignment.interval.ms=0\n\
+     group.share.assignment.interval.ms=0\ngroup.streams.assignment.interval.ms=0\n";
+const FEATURES: [&str; 2] = ["--feature", "eligible.leader.replicas.version=0"];
+
+/// Beside them, where rights are looked at. The user is that of engine/weir/tests/differential/rights.rs.
+const RIGHTS: &str = "\
+listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,SOME://$SOME
+advertised.listeners=PLAINTEXT://$LISTEN,SOME://$SOME
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SOME:SASL_PLAINTEXT
+inter.broker.listener.name=PLAINTEXT
+sasl.enabled.mechanisms=PLAIN
+listener.name.some.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_some=\"s-secret\";
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:ANONYMOUS
+";
+
+/// Asks so many requests of a seed; with `only`, differences of other APIs are not told. `rights`: as a user who may not do
+/// everything.
+pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
+    println!("==> differential, seed {seed}, {runs} requests");
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    let some = steps::free_address()?;
+    let settings = match rights {
+        true => format!("{SETTINGS}{}", RIGHTS.replace("$SOME", &some)),
+        false => SETTINGS.to_owned(),
+    };
+    kafka::with_broker_of(&libs, &settings, &FEATURES, |address, _, _| {
+        let mut variables = vec![
+            format!("WEIR_KAFKA={address}"),
+            format!("WEIR_SEED={seed}"),
+            format!("WEIR_RUNS={runs}"),
+            format!("WEIR_ONLY={only}"),
+        ];
+        if rights {
+            variables.push(format!("WEIR_KAFKA_SOME={some}"));
+        }
+        // With the packages of the gate, cargo reuses its build.
+        let packages = ["--workspace", "--exclude", "comparators"];
+        let cargo =
+            [&["cargo", "test", "--quiet"], &packages[..], &["--test", "differential", "--"]]
+                .concat();
+        let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
+        steps::run("env", &[&variables[..], &cargo, &["--ignored", "--nocapture"]].concat())
+    })
+}

@@ -1,0 +1,95 @@
+//! Runs the test suite of franz-go's `kgo` client, which covers groups, transactions and rebalances.
+
+use crate::compat::clients::Broker;
+use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
+use crate::support::steps;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The prefix of the tests that skip themselves without a SCRAM listener.
+const SCRAM_TESTS: &str = "TestSCRAMAuth";
+const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
+
+/// Builds `weir/tests/compat/witness.go` with franz-go, as `package@version`; returns the program.
+pub(crate) fn build_witness(package: &str) -> Result<String, String> {
+    let home = steps::top().join("target/compat/witness");
+    let source = steps::top().join("engine/weir/tests/compat/witness.go");
+    let prepared = std::fs::create_dir_all(&home)
+        .and_then(|()| std::fs::copy(source, home.join("witness.go")))
+        .and_then(|_| std::fs::write(home.join("go.mod"), "module witness\n\ngo 1.24\n"));
+    prepared.map_err(|error| format!("{}: {error}", home.display()))?;
+    let dir = home.display().to_string();
+    steps::run("go", &["-C", &dir, "get", package])?;
+    steps::run("go", &["-C", &dir, "build"])?;
+    Ok(format!("{dir}/witness"))
+}
+
+/// Tests that passed and failed, by name; a skipped one is neither.
+pub(crate) fn run(
+    package: &str,
+    version: &str,
+    home: &Path,
+    data: &Path,
+    only: &str,
+) -> Result<BTreeMap<String, bool>, String> {
+    if !steps::works("go", &["version"]) {
+        return Err("kgo's tests need Go; install it".to_owned());
+    }
+    let go = |args: &[&str], env: &[(&str, &str)]| {
+        let output = Command::new("go")
+            .args(args)
+            .current_dir(home)
+            .envs(env.iter().copied())
+            .stdin(Stdio::null())
+            .output()
+            .map_err(|error| format!("go: {error}"))?;
+        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        Ok::<_, String>((said, String::from_utf8_lossy(&output.stderr).into_owned()))
+    };
+    std::fs::write(home.join("go.mod"), "module judge\n\ngo 1.24\n")
+        .map_err(|error| format!("{}: {error}", home.display()))?;
+    let _ = std::fs::remove_file(home.join("go.sum"));
+    go(&["get", "-t", &format!("{package}@v{version}")], &[])?;
+    // Its topics have three replicas where it is not told otherwise.
+    let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
+    let broker = Broker::start_release(data, &args)?;
+    let pattern = if only.is_empty() { "." } else { only };
+    let test = ["test", "-count=1", "-timeout=900s", "-json", "-run", pattern, package];
+    let (mut said, mut errors) = go(&test, &[("KGO_SEEDS", &broker.address)])?;
+    if SCRAM_TESTS.contains(only) || only.starts_with(SCRAM_TESTS) {
+        let cluster = SecuredCluster::start(home)?;
+        let (address, credentials) =
+            (cluster.address("SASL_PLAINTEXT"), format!("{USER}:{PASSWORD}"));
+        let env = [
+            ("KGO_SEEDS", address),
+            ("KGO_TEST_SCRAM_SEEDS", address),
+            ("KGO_TEST_SCRAM", &credentials),
+        ];
+        let (events, stderr) =
+            go(&["test", "-count=1", "-json", "-run", SCRAM_TESTS, package], &env)?;
+        said += &events;
+        errors += &stderr;
+        cluster.stop()?;
+    }
+    let _ = std::fs::write(home.join("test.log"), said.clone() + &errors);
+    broker.stop()?;
+    let mut results = BTreeMap::new();
+    for line in said.lines() {
+        let Ok(event) = serde_json::from_str::<serde_json::Value>(line) else { continue };
+        let Some(name) = event["Test"].as_str() else { continue };
+        // Parts of tests only where they are of groups: hundreds of others do not ask the broker.
+        if name.contains('/') && !GROUPS.iter().any(|group| name.starts_with(group)) {
+            continue;
+        }
+        match event["Action"].as_str() {
+            Some("pass") => drop(results.insert(name.to_owned(), true)),
+            Some("fail") => drop(results.insert(name.to_owned(), false)),
+            _ => {}
+        }
+    }
+    if results.is_empty() {
+        return Err(format!("kgo's tests did not run; see {}/test.log", home.display()));
+    }
+    Ok(results)
+}

@@ -1,0 +1,71 @@
+//! `cargo xtask procedures`, `configurations` and `releases`: operational tests on real processes.
+
+use crate::support::kafka;
+use crate::support::python::install_python;
+use crate::support::steps::{self, Done, top};
+use std::path::Path;
+
+/// The commit of every release, oldest first.
+pub(crate) const RELEASES: [&str; 2] = ["7b6f476", "919a7f9"];
+const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
+
+/// Runs the procedures whose names contain `only`.
+pub(crate) fn procedures(only: &str) -> Done {
+    steps::build_programs(&["weir"])?;
+    run_script("procedures.py", only, &[])
+}
+
+/// Runs the configuration tests whose names contain `only`, optionally also on Apache Kafka.
+pub(crate) fn configurations(only: &str, with_kafka: bool) -> Done {
+    steps::build_programs(&PROGRAMS)?;
+    let libs = with_kafka.then(|| kafka::libs_of(kafka::NEWEST)).transpose()?;
+    let env = libs.as_deref().map(|libs| ("KAFKA_LIBS", libs));
+    run_script("configurations.py", only, env.as_slice())
+}
+
+/// Builds each release once, and runs the upgrade tests whose names contain `only`.
+pub(crate) fn releases(only: &str) -> Done {
+    steps::build_programs(&PROGRAMS)?;
+    for commit in RELEASES {
+        build_release(commit, &top().join("target/releases"))?;
+    }
+    run_script("releases.py", only, &[])
+}
+
+fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
+    let python = match install_python("python-operations", &["confluent-kafka"]) {
+        Ok(python) => python,
+        Err(why) => {
+            println!("    skipped: {script}: {why}");
+            return Ok(());
+        }
+    };
+    steps::run_with_env(
+        &python,
+        &["-B", &format!("engine/weir/tests/operations/{script}"), only],
+        env,
+    )
+}
+
+fn build_release(commit: &str, home: &Path) -> Done {
+    let (programs, source) = (home.join(commit), home.join(commit).join("source"));
+    if PROGRAMS.iter().all(|program| programs.join(program).exists()) {
+        return Ok(());
+    }
+    let failed = |error: std::io::Error| format!("{}: {error}", programs.display());
+    std::fs::create_dir_all(&source).map_err(failed)?;
+    let (dir, archive) = (source.display().to_string(), programs.join("source.tar"));
+    let archive = archive.display().to_string();
+    steps::run("git", &["archive", "--output", &archive, commit])?;
+    steps::run("tar", &["-xf", &archive, "-C", &dir])?;
+    let (manifest, target) = (format!("{dir}/Cargo.toml"), format!("{dir}/target"));
+    let build =
+        ["build", "--quiet", "--locked", "--workspace", "--bin", "weir", "--bin", "loadgen"];
+    let place = ["--manifest-path", &manifest, "--target-dir", &target];
+    steps::run("cargo", &[&build[..], &place, &["--config", "profile.dev.opt-level=0"]].concat())?;
+    for program in PROGRAMS {
+        let built = source.join("target/debug").join(program);
+        std::fs::rename(built, programs.join(program)).map_err(failed)?;
+    }
+    std::fs::remove_file(archive).and_then(|()| std::fs::remove_dir_all(source)).map_err(failed)
+}

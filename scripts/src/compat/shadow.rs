@@ -1,0 +1,20 @@
+//! `compat shadow`: Weir mirrors an Apache Kafka cluster, is killed, and is then promoted to replace
+//! it.
+
+use crate::support::kafka;
+use crate::support::python::install_python;
+use crate::support::steps::{self, Done, top};
+
+pub(crate) fn run() -> Done {
+    println!("==> a shadow of Apache Kafka {}", kafka::NEWEST);
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    let python = install_python("python-confluent", &["confluent-kafka"])?;
+    steps::build_programs(&["weir"])?;
+    let weir = top().join("target/debug/weir").display().to_string();
+    let script = top().join("engine/weir/tests/compat/shadow.py").display().to_string();
+    // Compacted while it is copied.
+    kafka::with_broker(&libs, "log.cleaner.backoff.ms=500\n", |address, _, home| {
+        let data = home.join("shadow").display().to_string();
+        steps::run(&python, &[&script, address, &weir, &data])
+    })
+}

@@ -1,0 +1,66 @@
+//! Installs the programs in both documented ways and runs the main job with them outside the checkout.
+
+use crate::bench::measure::number;
+use crate::release::dist::{self, PROGRAMS, text};
+use crate::support::seccomp;
+use crate::support::steps::{self, Done, top};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// The README's command, with a shorter measurement.
+const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";
+
+pub(crate) fn run() -> Done {
+    let home = std::env::temp_dir().join(format!("weir-install-{}", std::process::id()));
+    let done = install_and_run(&home);
+    let _ = std::fs::remove_dir_all(&home);
+    done
+}
+
+fn install_and_run(home: &Path) -> Done {
+    let (unpacked, installed) = (home.join("archive"), home.join("cargo"));
+    std::fs::create_dir_all(&unpacked).map_err(|error| format!("{}: {error}", text(home)))?;
+    let archive = text(&dist::run()?);
+    steps::run("tar", &["-xzf", &archive, "--strip-components=1", "-C", &text(&unpacked)])?;
+    let commit = steps::output("git", &["rev-parse", "HEAD"])?;
+    let url = format!("file://{}", text(&top()));
+    // The same target directory lets cargo reuse the third-party crates of the archive's build.
+    let (root, target) = (text(&installed), text(&steps::target_dir()?));
+    let install = ["install", "--quiet", "--locked", "--git", &url, "--rev", &commit];
+    let places = ["--root", &root, "--target-dir", &target];
+    steps::run("cargo", &[&install[..], &places, &PROGRAMS].concat())?;
+    for prefix in [unpacked, installed] {
+        for program in PROGRAMS {
+            let version = steps::output(&text(&prefix.join("bin").join(program)), &["--version"])?;
+            if !version.contains(&commit[..7]) {
+                return Err(format!("{version:?} does not name the commit {commit}"));
+            }
+        }
+        for denies_io_uring in [true, false] {
+            run_main_job(&prefix, denies_io_uring)?;
+        }
+    }
+    Ok(())
+}
+
+fn run_main_job(prefix: &Path, denies_io_uring: bool) -> Done {
+    let _ = std::fs::remove_dir_all(prefix.join("result"));
+    let mut loadgen = Command::new(prefix.join("bin/loadgen"));
+    loadgen.args(MAIN_JOB.split(' ')).current_dir(prefix).stdout(Stdio::null());
+    let mut child = match denies_io_uring {
+        true => seccomp::spawn_without_io_uring(&mut loadgen)?,
+        false => loadgen.spawn().map_err(|error| format!("loadgen: {error}"))?,
+    };
+    let status = child.wait().map_err(|error| format!("loadgen: {error}"))?;
+    let result = std::fs::read_to_string(prefix.join("result/result.json"));
+    let result = result.map_err(|_| format!("loadgen left no result: {status}"))?;
+    let json: serde_json::Value = serde_json::from_str(&result).map_err(|e| e.to_string())?;
+    let io = json["cluster"]["io"].as_str().unwrap_or_default();
+    let offered = number(&result, "/throughput/offered_records")?;
+    let consumed = number(&result, "/throughput/consumed_records")?;
+    println!("    {}, {io}: {consumed} of {offered} records consumed, {status}", text(prefix));
+    if !status.success() || consumed != offered || denies_io_uring && io != "epoll" {
+        return Err(format!("the main job failed with the programs in {}", text(prefix)));
+    }
+    Ok(())
+}

@@ -1,0 +1,6 @@
+//! Builds, audits and test-installs the distribution.
+
+pub(crate) mod audit;
+pub(crate) mod dist;
+pub(crate) mod install_test;
+pub(crate) mod licences;

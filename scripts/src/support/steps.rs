@@ -1,0 +1,134 @@
+//! Runs commands, reports their progress, and finds files and free ports.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Instant;
+
+pub(crate) type Done = Result<(), String>;
+
+/// The checkout's top.
+pub(crate) fn top() -> PathBuf {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR"));
+    scripts.parent().expect("scripts lies in the checkout").to_owned()
+}
+
+/// Runs a command at the checkout's top with its output shown.
+pub(crate) fn run(program: &str, args: &[&str]) -> Done {
+    run_with_env(program, args, &[])
+}
+
+/// Runs a command like [`run`], with additional environment variables.
+pub(crate) fn run_with_env(program: &str, args: &[&str], env: &[(&str, &Path)]) -> Done {
+    let shown = format!("{program} {}", args.join(" "));
+    println!("==> {shown}");
+    let start = Instant::now();
+    let status = Command::new(program)
+        .envs(env.iter().copied())
+        .args(args)
+        .current_dir(top())
+        .stdin(Stdio::null())
+        .status()
+        .map_err(|error| format!("{shown}: {error}"))?;
+    if !status.success() {
+        return Err(format!("{shown} failed: {status}"));
+    }
+    println!("    {:.1} s", start.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Set in the environment of a check's jobs: the test build has produced every program.
+pub(crate) const PROGRAMS_ARE_BUILT: &str = "WEIR_PROGRAMS_ARE_BUILT";
+
+/// Runs a command at the top of the checkout and returns its standard output, trimmed.
+pub(crate) fn output(program: &str, args: &[&str]) -> Result<String, String> {
+    let mut command = Command::new(program);
+    let output = command.args(args).current_dir(top()).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| format!("{program}: {error}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} {} failed: {}", args.join(" "), said.trim()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// The directory that cargo builds in.
+pub(crate) fn target_dir() -> Result<PathBuf, String> {
+    let metadata = output("cargo", &["metadata", "--no-deps", "--format-version=1"])?;
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap_or_default();
+    let dir = metadata["target_directory"].as_str().map(PathBuf::from);
+    dir.ok_or_else(|| "cargo metadata names no target directory".to_owned())
+}
+
+/// Builds the programs of these packages in target/debug. Not in a check, where they are there: for a few packages alone
+/// cargo chooses other features of dependencies than for all, and would build the broker once more for each choice.
+pub(crate) fn build_programs(packages: &[&str]) -> Done {
+    if std::env::var_os(PROGRAMS_ARE_BUILT).is_some() {
+        return Ok(());
+    }
+    let packages = packages.iter().flat_map(|package| ["-p", package]);
+    run("cargo", &["build", "--quiet", "--bins"].into_iter().chain(packages).collect::<Vec<_>>())
+}
+
+/// Builds what is measured, and what measures, in target/release: always the same packages, for the same reason.
+pub(crate) fn build_released() -> Done {
+    let packages = ["-p", "weir", "-p", "loadgen", "-p", "benches"];
+    run("cargo", &[&["build", "--release", "--quiet", "--bins"], &packages[..]].concat())
+}
+
+/// Lets a script be run.
+pub(crate) fn make_executable(script: &Path) -> Done {
+    use std::os::unix::fs::PermissionsExt;
+    std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755))
+        .map_err(|error| format!("{}: {error}", script.display()))
+}
+
+/// Installs one of Debian's packages, where that can be done.
+pub(crate) fn install_debian(package: &str) -> bool {
+    let install = format!("DEBIAN_FRONTEND=noninteractive apt-get install -y {package}");
+    works("sh", &["-c", &format!("{install} || {{ apt-get update && {install}; }}")])
+}
+
+/// Runs a command quietly; true if it succeeded.
+pub(crate) fn works(program: &str, args: &[&str]) -> bool {
+    let silent = Command::new(program)
+        .args(args)
+        .current_dir(top())
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .status();
+    silent.is_ok_and(|status| status.success())
+}
+
+/// The Rust files below a directory, in order.
+pub(crate) fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    files_ending(dir, "rs")
+}
+
+/// The files with this extension below a directory, sorted, without build output and hidden files.
+pub(crate) fn files_ending(dir: &Path, wanted: &str) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let name = entry.file_name();
+        if path.is_dir() && name != "target" && !name.to_string_lossy().starts_with('.') {
+            found.extend(files_ending(&path, wanted));
+        } else if path.extension().is_some_and(|extension| extension == wanted) {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
+/// Where a program that is started later can listen; another port each time. It is below those that the kernel gives to
+/// connections, one of which could take it first.
+pub(crate) fn free_address() -> Result<String, String> {
+    const PORTS: std::ops::Range<u32> = 15_000..20_000;
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = || std::process::id() % 100 * 50 + TRIED.fetch_add(1, Relaxed);
+    let any = |_| format!("127.0.0.1:{}", PORTS.start + next() % PORTS.len() as u32);
+    let free = PORTS.map(any).find(|address| std::net::TcpListener::bind(address).is_ok());
+    free.ok_or_else(|| format!("no port of {PORTS:?} is free"))
+}
