@@ -63,6 +63,7 @@ pub(crate) enum Command {
     Schema,
     /// Print a shell completion script
     Completion {
+        /// The shell to generate completions for
         #[arg(value_enum)]
         shell: Shell,
     },

@@ -39,8 +39,10 @@ pub(crate) struct Connected {
 pub(crate) struct ProducerPerf {
     #[command(flatten)]
     connected: Connected,
+    /// Topic to produce to
     #[arg(long)]
     topic: String,
+    /// Number of records to produce
     #[arg(long)]
     num_records: u64,
     /// Record size in bytes
@@ -52,8 +54,10 @@ pub(crate) struct ProducerPerf {
     /// Records per second. -1 disables throttling
     #[arg(long, allow_negative_numbers = true)]
     throughput: String,
+    /// Produce in transactions
     #[arg(long)]
     transactional_id: Option<String>,
+    /// Duration of each transaction in milliseconds
     #[arg(long)]
     transaction_duration_ms: Option<u64>,
     /// Ignored; loadgen always writes a full report
@@ -65,6 +69,7 @@ pub(crate) struct ProducerPerf {
 pub(crate) struct ConsumerPerf {
     #[command(flatten)]
     pub(crate) connected: Connected,
+    /// Topic to consume from
     #[arg(long)]
     pub(crate) topic: String,
     /// Number of records to consume
@@ -79,6 +84,7 @@ pub(crate) struct ConsumerPerf {
     /// Maximum bytes per partition in a fetch response
     #[arg(long, default_value_t = 1_048_576)]
     fetch_size: u32,
+    /// Omit the header line of the result
     #[arg(long)]
     pub(crate) hide_header: bool,
     /// Ignored; loadgen creates a group for each run

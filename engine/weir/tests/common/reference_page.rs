@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-const REGENERATE: &str = "WEIR_DOCS=write cargo test --workspace reference";
+const REGENERATE: &str = "WEIR_DOCS=write cargo test -p weir -p loadgen reference";
 
 /// Fails if the committed page differs, or rewrites it when `WEIR_DOCS=write` is set.
 pub(crate) fn check(name: &str, title: &str, body: &str) {
