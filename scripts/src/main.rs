@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 #[derive(Parser)]
-#[command(name = "xtask", about = "What developers of Weir run")]
+#[command(name = "xtask", about = "Development tasks for Weir")]
 struct Xtask {
     #[command(subcommand)]
     verb: Verb,
@@ -39,18 +39,18 @@ enum Verb {
     Dist,
     /// Install with cargo and from the archive, and run the main job with and without io_uring
     InstallTest,
-    /// The house's own rules: dependency directions, first lines, sizes, leftovers
+    /// Check dependency directions, file headers, sizes, links and vocabulary
     Tidy,
-    /// Real clients against a real broker: produce, consume, restart, kill -9; or a client's own suite
+    /// Run real clients through produce, consume, restart and kill -9, or run a third-party suite
     Compat {
-        /// A suite that a client's authors wrote, fetched from its registry
+        /// The third-party suite to download and run
         #[arg(value_parser = suites::SUITES)]
         suite: Option<String>,
-        /// Only its tests whose name holds this
+        /// Only the tests whose names contain this
         #[arg(default_value = "")]
         only: String,
     },
-    /// The procedures of docs/operations on real processes, each followed by the loss of a disk
+    /// Run the procedures of docs/operations on real processes, each followed by the loss of a disk
     Procedures {
         /// Only the scenarios whose names contain this
         #[arg(default_value = "")]
@@ -73,90 +73,88 @@ enum Verb {
         #[arg(default_value = "")]
         only: String,
     },
-    /// Thousands of requests, valid and not, to Weir and to Apache Kafka: the same answers and effects (needs Java
-    /// and Maven)
+    /// Compare the responses of Weir and Apache Kafka to valid and invalid requests (needs Java and Maven)
     Differential {
-        /// Of the requests
+        /// The seed of the requests
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// How many
+        /// The number of requests
         #[arg(long, default_value_t = 3000)]
         runs: u64,
-        /// Tell only differences of this API
+        /// Report only the differences of this API
         #[arg(long, default_value = "")]
         only: String,
-        /// Of a user who may do some things, by ACLs made at random
-        #[arg(long)]
-        rights: bool,
+        /// Send the requests as a user with random ACLs
+        #[arg(long, alias = "rights")]
+        acls: bool,
     },
-    /// Every attack that is a test, on the program as it is released: what each did, and the longest wait beside it
+    /// Run the hostile-input tests on a release build, and report the longest delay of other clients
     Attack,
-    /// A simulated rig with one seed, or with many
+    /// Run a deterministic simulation with one seed or many
     Sim {
         /// The simulation to run
-        #[arg(long, default_value = "storage", value_parser = mutants::RIGS)]
-        rig: String,
+        #[arg(long, alias = "rig", default_value = "storage", value_parser = mutants::RIGS)]
+        simulation: String,
         /// The seed to repeat
         seed: Option<u64>,
-        /// How many seeds, from 0 on
+        /// The number of seeds, starting at 0
         #[arg(long, default_value_t = 1000)]
         runs: u64,
     },
-    /// kill -9 of the real program under load, again and again
+    /// Kill the broker repeatedly under load, and verify its data
     Kill {
-        /// How often
+        /// The number of kills
         #[arg(long, default_value_t = 200)]
         cycles: u64,
-        /// Of the load
+        /// The seed of the load
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Three nodes with a network and disks of their own, and one trouble after the other: kills, power cuts, cut links, full disks
-    /// and lost ones (needs root)
+    /// Inject kills, power cuts, network partitions and disk failures into three nodes (needs root)
     Chaos {
-        /// How many troubles; some 600 an hour
-        #[arg(long, default_value_t = 100)]
-        troubles: u64,
-        /// Of which ones
+        /// The number of faults; about 600 take an hour
+        #[arg(long, alias = "troubles", default_value_t = 100)]
+        faults: u64,
+        /// The seed of the faults
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// A cluster of Apache Kafka and Weir, whose brokers are killed, paused, wiped and (as root) cut off under load (needs Java and Maven)
+    /// Kill, pause, wipe and (as root) partition the brokers of a mixed cluster under load (needs Java and Maven)
     Mixed {
-        /// How many kills; some 300 an hour
+        /// The number of kills; about 300 take an hour
         #[arg(long, default_value_t = 500)]
         kills: u32,
     },
-    /// A job in transactions while its workers and the broker are killed; its history is checked
+    /// Kill the workers and the broker of a transactional job, and check its history
     ExactlyOnce {
         /// Seconds of kills
         #[arg(long, default_value_t = 60)]
         seconds: u64,
-        /// Of the kills
+        /// The seed of the kills
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Power cuts under ext4, XFS and btrfs, on a device that remembers every write (needs root)
+    /// Simulate power cuts under ext4, XFS and btrfs, on a device that records every write (needs root)
     PowerCut {
         /// Crash images to build, mount and check
         #[arg(long, default_value_t = 200)]
         images: u64,
-        /// Of the load and the images
+        /// The seed of the load and the images
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Clients that ask and do not read, or send and do not end: memory is bounded, others are served
+    /// Check that stalled clients neither exhaust memory nor block other clients
     Overload {
-        /// How many of them
+        /// The number of stalled connections
         #[arg(long, default_value_t = 1000)]
         connections: u64,
     },
-    /// Removes each rule of storage and coordinator in turn: their rig must notice every time
+    /// Remove each safety rule in turn, and require a simulation or test to fail
     Mutants {
-        /// Only those of this rig, or whose name holds this; several with | between
+        /// Only the mutants of this simulation, or those whose names contain this (A|B for several)
         #[arg(default_value = "")]
         only: String,
-        /// Seeds that each may survive
+        /// The most seeds to try for each mutant
         #[arg(long, default_value_t = 1000)]
         runs: u64,
         /// Write the seeds that caught them into the list
@@ -166,52 +164,49 @@ enum Verb {
         #[arg(long, value_parser = check::parse_budget)]
         budget: Option<Duration>,
     },
-    /// Whole-system measurements, as ratios in one run: the bare-ring floor; epoll beside io_uring; small batches beside it; a disk that stalls; readers beside bare sends; two shards beside one; loadgen against a server
-    /// that only answers; groups; their protocols; idle replicas; what copies cost; failover; a start after kill -9; producers beside compaction; many partitions and connections; loadgen
-    /// beside librdkafka's performance tool; Weir beside Apache Kafka, three of each with three replicas, and beside tansu
+    /// Run a benchmark; docs/internals/benchmarks.md describes the scenarios
     Bench {
-        /// Which
+        /// The scenario to measure
         #[arg(value_parser = ["floor", "backends", "small", "stall", "tail", "cores", "sink", "groups", "protocols", "idle", "copies", "failover", "restart", "compaction", "many", "librdkafka", "kafka", "replicas", "tansu"])]
         #[arg(required_unless_present_any = ["check", "counts", "update", "compare", "prove"])]
         scenario: Option<String>,
-        /// Instead: counts (instructions, allocations, operations, syncs) beside those committed
+        /// Compare instruction, allocation, I/O and fsync counts with the committed baseline
         #[arg(long)]
         check: bool,
-        /// Instead: only the broker's counts, from a debug build, as the gate compares them
+        /// Compare only the broker's counts, from a debug build, as the gate does
         #[arg(long)]
         counts: bool,
-        /// Instead: commit these counts, shown beside those of before
+        /// Write the current counts as the new baseline
         #[arg(long)]
         update: bool,
-        /// Instead: time of the hot steps beside those of another commit, interleaved; advice
+        /// Compare the times of the hot paths with another commit; the result is advisory
         #[arg(long, value_name = "COMMIT")]
         compare: Option<String>,
-        /// Instead: try the guard: ten checks of what is unchanged find nothing, and each deliberate slow-down of
-        /// benches/slow_downs.toml is noticed
+        /// Verify that unchanged code passes ten times, and that each entry of benches/slow_downs.toml fails
         #[arg(long)]
         prove: bool,
         /// Rounds, interleaved; medians are shown
         #[arg(long, default_value_t = 5)]
         rounds: usize,
     },
-    /// A broker under a steady mix for long: its memory and open files must stay as they are
+    /// Check that memory and open files stay constant under a long mixed load
     Soak {
-        /// How long; in less than ten, caches and tables still fill
+        /// The duration; caches fill during the first ten minutes
         #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(10..))]
         minutes: u64,
     },
-    /// Where the broker's time goes: a flame graph and its top, under one of some loads (needs perf)
+    /// Write a flame graph of the broker under load (needs perf)
     Profile {
-        /// Which
+        /// The load to profile
         #[arg(value_parser = profile::NAMES)]
         scenario: String,
         /// Seconds to sample
         #[arg(long, default_value_t = 8)]
         seconds: u64,
     },
-    /// Runs what results/ keeps, and puts it there: README, reports, raw data, a line in the ledger
+    /// Run a published measurement and store its reports and raw data in results/
     Results {
-        /// Which
+        /// The results to measure again
         #[arg(required = true, value_parser = results::NAMES)]
         names: Vec<String>,
         /// Rounds of benches, and of comparisons with other brokers
@@ -234,16 +229,14 @@ fn main() -> ExitCode {
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => simulations::attack(),
-        Verb::Differential { seed, runs, only, rights } => {
-            differential::run(seed, runs, &only, rights)
-        }
-        Verb::Sim { rig, seed, runs } => simulations::sim(&rig, seed, runs),
+        Verb::Differential { seed, runs, only, acls } => differential::run(seed, runs, &only, acls),
+        Verb::Sim { simulation, seed, runs } => simulations::sim(&simulation, seed, runs),
         Verb::Kill { cycles, seed } => {
             simulations::rig("storage::kill_9", "WEIR_KILLS", cycles, seed)
         }
         Verb::Mixed { kills } => mixed_cluster::run_apart(kills),
-        Verb::Chaos { troubles, seed } => suites::franz_go()
-            .and_then(|franz_go| mixed_cluster::run_chaos(troubles, seed, &franz_go)),
+        Verb::Chaos { faults, seed } => suites::franz_go()
+            .and_then(|franz_go| mixed_cluster::run_chaos(faults, seed, &franz_go)),
         Verb::ExactlyOnce { seconds, seed } => exactly_once::run(seconds, seed),
         Verb::Overload { connections } => {
             simulations::rig("bounded", "WEIR_CONNECTIONS", connections, 1)

@@ -1,4 +1,4 @@
-//! A short budget of the compaction rig; `cargo xtask sim --rig compaction` runs a longer one.
+//! A short budget of the compaction rig; `cargo xtask sim --simulation compaction` runs a longer one.
 
 use sim::compaction_rig::{Outcome, run};
 use sim::seeds::run_seeds;

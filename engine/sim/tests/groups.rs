@@ -1,4 +1,4 @@
-//! A short budget of the group rig; `cargo xtask sim --rig groups` runs a longer one.
+//! A short budget of the group rig; `cargo xtask sim --simulation groups` runs a longer one.
 
 use sim::group_rig::{Outcome, run};
 use sim::seeds::run_seeds;

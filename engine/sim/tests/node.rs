@@ -1,4 +1,4 @@
-//! A short budget of the node rig; `cargo xtask sim --rig node` runs a longer one.
+//! A short budget of the node rig; `cargo xtask sim --simulation node` runs a longer one.
 
 use sim::node_rig::{Outcome, run};
 use sim::seeds::run_seeds;

@@ -1,4 +1,4 @@
-//! A short budget of whole brokers in a simulated world; `cargo xtask sim --rig cluster` runs a longer one.
+//! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster` runs a longer one.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 #[path = "cluster/upgrade.rs"]

@@ -1,5 +1,6 @@
 //! `cargo xtask check` at its three levels: quick, the gate, and long.
 
+mod documents;
 mod gate;
 mod jobs;
 mod long;
@@ -13,6 +14,7 @@ pub(crate) mod soak;
 pub(crate) mod structure;
 mod test_plan;
 pub(crate) mod tidy;
+mod vocabulary;
 
 use crate::support::steps::Done;
 use clap::ValueEnum;

@@ -17,9 +17,23 @@ const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 const LONG_FUNCTIONS: &[(&str, usize)] =
     &[("engine/runtime", 0), ("loadgen", 157), ("benches", 18), ("scripts", 2)];
 
-/// Handlers are given the rooms that they ask; only these know the shard itself: the way of data, and who hands out.
+/// The top-level modules of a crate, lowest first. Each may import only those before it.
+const LAYERS: &[(&str, &str)] = &[
+    (
+        "engine/broker",
+        "observe config network fetch partitions shard cluster replication metadata coordinators \
+         share_groups shadow api server",
+    ),
+    (
+        "loadgen",
+        "redaction terminal exit numbers statistics histogram secure_channel load verdict options \
+         session report workers run experiments calibrate cli",
+    ),
+];
+
+/// Only the dispatcher and the data path import `Shard`. Other handlers get a narrower context.
 const KNOW_THE_SHARD: &[&str] =
-    &["dispatch", "mail", "rooms", "data::produce", "data::fetch", "shares::share_fetch"];
+    &["dispatch", "mail", "context", "data::produce", "data::fetch", "shares::share_fetch"];
 
 /// A module's path from the root of its crate: none for the root itself.
 type Module = Vec<String>;
@@ -38,6 +52,9 @@ pub(crate) fn complaints<'a>(crates: impl Iterator<Item = &'a str>) -> Result<Ve
         let imports = imports(&sources);
         if name == "engine/broker" {
             complaints.extend(handlers_that_know_the_shard(&imports));
+        }
+        if let Some((_, order)) = LAYERS.iter().find(|(package, _)| *package == name) {
+            complaints.extend(upward_imports(name, order, &imports));
         }
         let circles = circles(&imports);
         let in_circles: usize = circles.iter().map(BTreeSet::len).sum();
@@ -67,6 +84,31 @@ pub(crate) fn complaints<'a>(crates: impl Iterator<Item = &'a str>) -> Result<Ve
     Ok(complaints)
 }
 
+fn upward_imports(
+    name: &str,
+    order: &str,
+    imports: &BTreeMap<Module, BTreeSet<Module>>,
+) -> Vec<String> {
+    let layer = |module: &Module| {
+        order.split(' ').position(|one| module.first().is_some_and(|first| first == one))
+    };
+    let mut complaints = Vec::new();
+    for (module, imported) in imports.iter().filter(|(module, _)| !module.is_empty()) {
+        let path = module.join("::");
+        if layer(module).is_none() {
+            complaints.push(format!("{name}: add {path} to LAYERS in {}", file!()));
+            continue;
+        }
+        for higher in imported.iter().filter(|other| layer(other) > layer(module)) {
+            complaints.push(format!(
+                "{name}: {path} imports {}, which is in a higher layer",
+                higher.join("::")
+            ));
+        }
+    }
+    complaints
+}
+
 fn handlers_that_know_the_shard(
     imports: &BTreeMap<Module, BTreeSet<Module>>,
 ) -> impl Iterator<Item = String> {
@@ -75,7 +117,7 @@ fn handlers_that_know_the_shard(
     knowing.filter_map(|(module, _)| {
         let name = module.join("::").strip_prefix("api::")?.to_owned();
         let complaint =
-            format!("engine/broker: api::{name} knows the shard: give it a room of api::rooms");
+            format!("engine/broker: api::{name} imports Shard; use a type of api::context");
         (!KNOW_THE_SHARD.contains(&name.as_str())).then_some(complaint)
     })
 }
@@ -120,7 +162,7 @@ fn module_of(path: &Path) -> Module {
     module
 }
 
-fn is_test(attributes: &[syn::Attribute]) -> bool {
+pub(crate) fn is_test(attributes: &[syn::Attribute]) -> bool {
     attributes.iter().any(|attribute| {
         let is_cfg = attribute.path().is_ident("cfg");
         let tokens = match &attribute.meta {
@@ -437,6 +479,13 @@ mod tests {
         let tests = "#[cfg(test)] mod tests { use crate::a::A; }";
         let tested = of(&[root, ("a.rs", "use crate::b::B;"), ("b.rs", tests), ("c.rs", "")]);
         assert!(circles(&tested).is_empty());
+    }
+
+    #[test]
+    fn folders_import_in_one_direction() {
+        let imports = of(&[("a/x.rs", "use crate::b::y::Y;"), ("b/y.rs", "")]);
+        let complaints = |order| upward_imports("crate", order, &imports).len();
+        assert_eq!(["b a", "a b", "b"].map(complaints), [0, 1, 1]);
     }
 
     #[test]

@@ -3,11 +3,11 @@
 use crate::bench::regressions;
 use crate::check::mutants;
 use crate::check::structure;
+use crate::check::{documents, vocabulary};
 use crate::support::steps::{Done, rust_files, top};
 use std::fs;
 
-/// Which rooms a room may use. Anything else is a change of the architecture: change
-/// docs/internals/architecture.md first.
+/// The crates that each crate may depend on. Change docs/internals/architecture.md with this table.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/model", &[]),
     ("engine/transcript", &[]),
@@ -78,17 +78,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("scripts", &[]),
 ];
 
-/// What tells where things are.
-const DOCUMENTS: &[&str] = &[
-    "README.md",
-    "CONTRIBUTING.md",
-    "engine/ARCHITECTURE.md",
-    "engine/OPERATING.md",
-    "engine/TESTING.md",
-    "engine/storage/FORMAT.md",
-    "loadgen/README.md",
-    "benches/README.md",
-];
+/// Crates whose messages only developers read.
+const DEVELOPMENT_CRATES: [&str; 5] =
+    ["engine/sim", "engine/sim_cluster", "engine/transcript", "benches", "scripts"];
 
 /// Files that are longer for a reason; others may not grow past `LINES_MAX`.
 const LINES_MAX: usize = 1000;
@@ -96,18 +88,25 @@ const LONGER: &[(&str, usize)] = &[];
 
 pub(crate) fn run() -> Done {
     let mut complaints = Vec::new();
-    for (room, allowed) in MAY_USE {
-        let manifest = fs::read_to_string(top().join(room).join("Cargo.toml")).unwrap_or_default();
-        complaints.extend(forbidden_edges(room, &manifest, allowed));
+    for (package, allowed) in MAY_USE {
+        let manifest =
+            fs::read_to_string(top().join(package).join("Cargo.toml")).unwrap_or_default();
+        complaints.extend(forbidden_edges(package, &manifest, allowed));
     }
     for path in rust_files(&top()) {
         let text =
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         let name = path.strip_prefix(top()).unwrap_or(&path).display().to_string();
         complaints.extend(complaints_of(&name, &text));
+        if is_product_source(&name) {
+            let syntax = syn::parse_file(&text).map_err(|error| format!("{name}: {error}"))?;
+            complaints.extend(
+                vocabulary::in_source(&syntax).iter().map(|word| rejected_word(&name, word)),
+            );
+        }
     }
-    complaints.extend(structure::complaints(MAY_USE.iter().map(|(room, _)| *room))?);
-    complaints.extend(stale_paths()?);
+    complaints.extend(structure::complaints(MAY_USE.iter().map(|(package, _)| *package))?);
+    complaints.extend(complaints_of_pages()?);
     complaints.extend(mutants::stale()?);
     complaints.extend(regressions::stale()?);
     for complaint in &complaints {
@@ -116,42 +115,40 @@ pub(crate) fn run() -> Done {
     if complaints.is_empty() { Ok(()) } else { Err(format!("{} complaints", complaints.len())) }
 }
 
-fn forbidden_edges(room: &str, manifest: &str, allowed: &[&str]) -> Vec<String> {
-    let rooms = MAY_USE.iter().map(|(path, _)| path.rsplit('/').next().expect("not empty"));
+fn forbidden_edges(package: &str, manifest: &str, allowed: &[&str]) -> Vec<String> {
+    let packages = MAY_USE.iter().map(|(path, _)| path.rsplit('/').next().expect("not empty"));
     // Tests may use what measures them.
     let built = manifest.split("[dev-dependencies]").next().unwrap_or_default();
     let is_used = |name: &str| built.lines().any(|line| line.starts_with(&format!("{name}.")));
-    rooms
+    packages
         .filter(|name| is_used(name) && !allowed.contains(name))
-        .map(|name| format!("{room} may not use {name}: see MAY_USE in scripts/src/check/tidy.rs"))
+        .map(|name| {
+            format!("{package} may not use {name}: see MAY_USE in scripts/src/check/tidy.rs")
+        })
         .collect()
 }
 
-/// Files that a document names, `in/this.rs` form with or without `src/`, and that are not there.
-fn stale_paths() -> Result<Vec<String>, String> {
-    let there: Vec<String> = rust_files(&top())
-        .iter()
-        .map(|path| format!("/{}", path.strip_prefix(top()).unwrap_or(path).display()))
-        .collect();
-    let mut complaints = Vec::new();
-    for document in DOCUMENTS {
-        let text =
-            fs::read_to_string(top().join(document)).map_err(|e| format!("{document}: {e}"))?;
-        complaints.extend(stale_paths_of(document, &text, &there));
+fn rejected_word(name: &str, word: &str) -> String {
+    format!("{name}: replace {word:?}; see the glossary in CONTRIBUTING.md")
+}
+
+fn is_product_source(name: &str) -> bool {
+    name.split_once("/src/").is_some_and(|(package, file)| {
+        !DEVELOPMENT_CRATES.contains(&package) && !file.contains("tests")
+    })
+}
+
+fn complaints_of_pages() -> Result<Vec<String>, String> {
+    let (sources, mut complaints) = (rust_files(&top()), Vec::new());
+    for path in documents::pages() {
+        let name = path.strip_prefix(top()).unwrap_or(&path).display().to_string();
+        let page = fs::read_to_string(&path).map_err(|error| format!("{name}: {error}"))?;
+        let mut missing = documents::broken_links(&path, &page);
+        missing.extend(documents::missing_sources(&page, &sources));
+        complaints.extend(missing.iter().map(|target| format!("{name}: {target} does not exist")));
+        complaints.extend(vocabulary::in_page(&page).iter().map(|word| rejected_word(&name, word)));
     }
     Ok(complaints)
-}
-
-fn stale_paths_of(document: &str, text: &str, there: &[String]) -> Vec<String> {
-    let named = text.split('`').skip(1).step_by(2).filter(|code| code.ends_with(".rs"));
-    let is_there = |named: &str| {
-        let end = format!("/{named}").replace("/src/", "/");
-        there.iter().any(|path| path.replace("/src/", "/").ends_with(&end))
-    };
-    named
-        .filter(|named| !is_there(named))
-        .map(|named| format!("{document}: there is no file {named}"))
-        .collect()
 }
 
 fn complaints_of(name: &str, text: &str) -> Vec<String> {
@@ -171,9 +168,9 @@ fn complaints_of(name: &str, text: &str) -> Vec<String> {
             complaints.push(format!("{name}: a leftover {leftover}"));
         }
     }
-    let unsafe_rooms = ["engine/runtime/"];
+    let unsafe_packages = ["engine/runtime/"];
     let block = concat!("unsafe", " {");
-    if text.contains(block) && !unsafe_rooms.iter().any(|room| name.starts_with(room)) {
+    if text.contains(block) && !unsafe_packages.iter().any(|package| name.starts_with(package)) {
         complaints.push(format!("{name}: unsafe code lives in engine/runtime only"));
     }
     complaints
@@ -196,10 +193,6 @@ mod tests {
         assert_eq!(complaints_of("a.rs", "fn main() {}").len(), 1);
         let long = format!("//! x\n{}", "\n".repeat(1001));
         assert_eq!(complaints_of("a.rs", &long).len(), 1);
-        let there = ["/engine/a/src/b/c.rs".to_owned()];
-        let stale = |named: &str| stale_paths_of("d", &format!("see `{named}`, `x`"), &there).len();
-        assert_eq!((stale("b/c.rs"), stale("a/src/b/c.rs"), stale("a/b/c.rs")), (0, 0, 0));
-        assert_eq!((stale("a/c.rs"), stale("d.rs")), (1, 1));
         let hidden = format!("//! x\nfn f() {{ {} }} }}", concat!("unsafe", " { g()"));
         assert_eq!(complaints_of("engine/wire/a.rs", &hidden).len(), 1);
     }

@@ -230,11 +230,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                     let listener_security = &shard.node.config.listener_security[listener];
                     match listener_security.open(socket, &shard.receive_pool).await {
                         Ok((stream, login)) => {
-                            let visitor = ClientConnection {
-                                listener: listener as u16,
-                                login,
-                                unread: Vec::new(),
-                            };
+                            let listener = listener as u16;
+                            let visitor = ClientConnection { listener, login, unread: Vec::new() };
                             acceptor.attend(&shard, number, stream, visitor, places).await;
                         }
                         Err(why) => {

@@ -1,0 +1,75 @@
+//! Checks that the links, anchors and source files which the Markdown pages name exist.
+
+use crate::support::steps::{files_ending, top};
+use regex_lite::Regex;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The maintained pages. A folder in `results/` is the unedited record of one run.
+pub(crate) fn pages() -> Vec<PathBuf> {
+    let (top, mut pages) = (top(), Vec::new());
+    for folder in ["docs", "engine", "loadgen", "benches", "scripts", "deploy"] {
+        pages.extend(files_ending(&top.join(folder), "md"));
+    }
+    pages.extend(
+        ["README.md", "CONTRIBUTING.md", "SECURITY.md", "results/README.md"]
+            .map(|name| top.join(name)),
+    );
+    pages
+}
+
+/// The text outside of fenced code blocks.
+fn prose(page: &str) -> String {
+    page.split("```").step_by(2).collect()
+}
+
+/// The anchors of a page's headings, as GitHub derives them.
+fn anchors(page: &str) -> Vec<String> {
+    let anchor = |heading: &str| {
+        let text = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        text.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+    };
+    prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+/// The relative links of the page at `path` whose file or anchor does not exist.
+pub(crate) fn broken_links(path: &Path, page: &str) -> Vec<String> {
+    let link = Regex::new(r"\]\(([^):\s]+)\)").expect("the pattern is valid");
+    let exists = |target: &str| match target.split_once('#') {
+        None => path.with_file_name(target).exists(),
+        Some(("", anchor)) => anchors(page).iter().any(|one| one == anchor),
+        Some((file, anchor)) => fs::read_to_string(path.with_file_name(file))
+            .is_ok_and(|other| anchors(&other).iter().any(|one| one == anchor)),
+    };
+    let prose = prose(page);
+    let targets = link.captures_iter(&prose).map(|found| found[1].to_owned());
+    targets.filter(|target| !exists(target)).collect()
+}
+
+/// The `some/file.rs` names in a page, with or without `src/`, that match none of the `sources`.
+pub(crate) fn missing_sources(page: &str, sources: &[PathBuf]) -> Vec<String> {
+    let exists = |name: &str| {
+        let end = format!("/{name}").replace("/src/", "/");
+        sources.iter().any(|path| path.to_string_lossy().replace("/src/", "/").ends_with(&end))
+    };
+    let prose = prose(page);
+    let spans = prose.split('`').skip(1).step_by(2);
+    spans.filter(|code| code.ends_with(".rs") && !exists(code)).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_files_and_anchors_are_found() {
+        let page = "# A `b`, c\n```\n# x [y](z)\n```\n[1](#a-b-c) [2](#x) [3](../README.md#weir) \
+                    [4](../README.md#no) [5](no.md) [6](https://example.org)";
+        assert_eq!(
+            broken_links(&top().join("docs/a.md"), page),
+            ["#x", "../README.md#no", "no.md"]
+        );
+        let page = "`b/c.rs`, `a/src/b/c.rs`, `a/b/c.rs`, `a/c.rs`, `d.rs`, `x`";
+        assert_eq!(missing_sources(page, &["/engine/a/src/b/c.rs".into()]), ["a/c.rs", "d.rs"]);
+    }
+}

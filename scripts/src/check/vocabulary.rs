@@ -1,0 +1,129 @@
+//! Finds words in pages, help texts and messages that the glossary in CONTRIBUTING.md replaces.
+
+use crate::check::structure::is_test;
+use regex_lite::Regex;
+use std::sync::LazyLock;
+use syn::visit::{self, Visit};
+
+const REJECTED: &str = "rot|rotted|rotten|damaged|anew|whoever|somebody|nobody|copiers?|mends?|mended|\
+                        rights|rigs?|so long|so many|for good|logged in as|logs? in as|give up|given up|\
+                        node of its own";
+/// Keys and values of published JSON, which must not change.
+const PUBLISHED: [&str; 4] =
+    ["damaged", "damaged batch", "damaged record", "RECORDS LOST, REPEATED, REORDERED OR DAMAGED"];
+
+/// Code spans and format placeholders are names, not prose.
+fn in_text(text: &str) -> Vec<String> {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        let words = REJECTED.replace(' ', r"\s+");
+        Regex::new(&format!(r"(?i)`[^`\n]*`|\{{[\w:?.]*\}}|\b({words})\b"))
+            .expect("the pattern is valid")
+    });
+    PATTERN
+        .captures_iter(text)
+        .filter_map(|found| Some(found.get(1)?.as_str().to_owned()))
+        .collect()
+}
+
+/// The rejected words of a Markdown page, outside of the glossary that lists them.
+pub(crate) fn in_page(page: &str) -> Vec<String> {
+    page.split("\n## ")
+        .filter(|section| !section.starts_with("Glossary\n"))
+        .flat_map(in_text)
+        .collect()
+}
+
+/// The rejected words in the string literals and clap help of a file, without tests and assertions.
+pub(crate) fn in_source(syntax: &syn::File) -> Vec<String> {
+    let mut messages = Messages::default();
+    messages.visit_file(syntax);
+    messages.found
+}
+
+#[derive(Default)]
+struct Messages {
+    found: Vec<String>,
+    /// Whether clap turns the doc comments of the current item into help.
+    is_help: bool,
+}
+
+impl Messages {
+    fn tokens(&mut self, tokens: proc_macro2::TokenStream) {
+        let mut is_attribute = false;
+        for token in tokens {
+            match &token {
+                proc_macro2::TokenTree::Group(group) if !is_attribute => {
+                    self.tokens(group.stream())
+                }
+                proc_macro2::TokenTree::Literal(text) => {
+                    self.visit_lit(&syn::Lit::new(text.clone()))
+                }
+                _ => {}
+            }
+            is_attribute = matches!(token, proc_macro2::TokenTree::Punct(p) if p.as_char() == '#');
+        }
+    }
+}
+
+fn derives_clap(attributes: &[syn::Attribute]) -> bool {
+    let lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    let mut names = lists.flat_map(|list| list.tokens.clone()).map(|token| token.to_string());
+    names.any(|name| ["Parser", "Args", "Subcommand", "ValueEnum"].contains(&name.as_str()))
+}
+
+impl Visit<'_> for Messages {
+    fn visit_item(&mut self, item: &syn::Item) {
+        self.is_help = match item {
+            syn::Item::Mod(module) if is_test(&module.attrs) => return,
+            syn::Item::Struct(item) => derives_clap(&item.attrs),
+            syn::Item::Enum(item) => derives_clap(&item.attrs),
+            _ => false,
+        };
+        visit::visit_item(self, item);
+    }
+
+    fn visit_attribute(&mut self, attribute: &syn::Attribute) {
+        match &attribute.meta {
+            syn::Meta::List(list) if self.is_help => self.tokens(list.tokens.clone()),
+            syn::Meta::NameValue(doc) if self.is_help => self.visit_expr(&doc.value),
+            _ => {}
+        }
+    }
+
+    fn visit_expr_method_call(&mut self, call: &syn::ExprMethodCall) {
+        match call.method == "expect" {
+            true => self.visit_expr(&call.receiver),
+            false => visit::visit_expr_method_call(self, call),
+        }
+    }
+
+    fn visit_macro(&mut self, item: &syn::Macro) {
+        let name = item.path.get_ident().map(ToString::to_string).unwrap_or_default();
+        if !name.contains("assert") && name != "unreachable" {
+            self.tokens(item.tokens.clone());
+        }
+    }
+
+    fn visit_lit_str(&mut self, text: &syn::LitStr) {
+        if !PUBLISHED.contains(&text.value().as_str()) {
+            self.found.extend(in_text(&text.value()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_text_that_users_read_is_checked() {
+        let page = "Nobody rotates `rot` for\ngood.\n## Glossary\nrig\n## Next\nmend";
+        assert_eq!(in_page(page), ["Nobody", "for\ngood", "mend"]);
+        let source = r#"
+            #[derive(clap::Args)] struct Options { /** So long */ wait: u8 }
+            /// whoever
+            fn f() { warning!("{rights} rotted"); assert!(x, "nobody"); g("anew", "damaged") }
+            #[cfg(test)] mod tests { const A: &str = "rig"; }"#;
+        assert_eq!(in_source(&syn::parse_file(source).unwrap()), ["So long", "rotted", "anew"]);
+    }
+}
