@@ -127,7 +127,11 @@ impl Leaders {
             let told = told.map(|mut told| told.topics.remove(0).partitions.remove(0));
             match told {
                 Some(told) if told.error_code == 0 => return told.offset,
-                _ => self.forget(topic, partition),
+                other => {
+                    let error = other.map(|response| response.error_code);
+                    self.shared.does(400, format!("ListOffsets of {topic}-{partition}: {error:?}"));
+                    self.forget(topic, partition);
+                }
             }
             self.shared.rest(20).await;
         }

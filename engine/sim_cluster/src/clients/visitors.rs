@@ -259,8 +259,10 @@ pub(crate) async fn read(shared: Rc<Shared>, process: u64, topic: &'static str, 
         if drains && is_at_end {
             break;
         }
-        shared.keep_pace(10).await;
+        // The final read has a deadline, so it must not run at the pace of a slow workload.
+        if drains { shared.rest(10).await } else { shared.keep_pace(10).await }
     }
+    shared.does(process, format!("has read all of {topic}"));
     shared.others.set(shared.others.get() - 1);
 }
 
