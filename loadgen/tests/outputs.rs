@@ -72,7 +72,11 @@ fn errors_name_the_option_without_its_secret() {
         ("--broker-config|ssl.key.password:MARK", "", "KEY=VALUE"),
         ("--dry-run|--bootstrap-server|me:MARK@127.0.0.1:1", "", "me:***@"),
         ("--dry-run|--fault|exec@1s=true --password MARK", "", "--password ***"),
-        ("--dry-run|--command-config|input", "client.id=a\nMARK\n", "client.id"),
+        (
+            "--dry-run|--bootstrap-server|127.0.0.1:1|--command-config|input",
+            "client.id=a\nMARK\n",
+            "client.id",
+        ),
         ("--scenario|input", "\nbroker-config = [\"ssl.key.password=MARK]", "line 2"),
         ("--scenario|input", "agents-secret = \"MARK\"", "--agents-secret"),
         ("--driver|input", "commonConfig: [\"ssl.key.password=MARK\n", "YAML"),

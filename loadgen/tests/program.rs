@@ -563,7 +563,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
     let (code, text) = run("--partitions 3");
     assert!(code == 1 && text.contains("has 2 partitions, not --partitions 3"), "{text}");
     let (code, text) = run("--topic-config retention.ms=6000");
-    assert!(code == 1 && text.contains("retention.ms=5000, not 6000"), "{text}");
+    assert!(code == 1 && text.contains("5000, but --topic-config requires 6000"), "{text}");
     let (code, text) = run("--topic-config no.such.setting=1");
     assert!(code == 1 && text.contains("no.such.setting"), "{text}");
 }

@@ -148,7 +148,8 @@ mod tests {
                 Ok(c) if " \\=:#!".contains(c) => format!("\\{c}"),
                 _ => format!("\\u{unit:04x}"),
             };
-            escaped + ["", "", "\\\n  ", "\\\r\n\t"][random.below(4) as usize]
+            // A continuation at the end of a name would swallow a separator that is only a space.
+            ["", "", "\\\n  ", "\\\r\n\t"][random.below(4) as usize].to_owned() + &escaped
         };
         text.encode_utf16().map(escape_unit).collect()
     }

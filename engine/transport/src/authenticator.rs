@@ -252,7 +252,7 @@ impl Login {
             return (
                 ErrorCode::UnsupportedSaslMechanism,
                 Some(format!(
-                    "the client requested the SASL mechanism {:?}, which is not enabled",
+                    "the requested SASL mechanism {:?} is not enabled",
                     format!("{name:.40}")
                 )),
             );

@@ -193,9 +193,9 @@ fn each_command_says_what_it_is_for() {
     for (command, says) in [
         (&["--help"][..], "A Kafka-compatible broker"),
         (&["topic", "--help"], "Create, list, describe"),
-        (&["group", "--help"], "List and describe groups of every kind"),
-        (&["config", "--help"], "Show and change the settings"),
-        (&["transaction", "--help"], "List and describe transactions"),
+        (&["group", "--help"], "List, describe and delete groups"),
+        (&["config", "--help"], "Show and change the configuration"),
+        (&["transaction", "--help"], "List, describe and abort transactions"),
     ] {
         let output = Command::new(env!("CARGO_BIN_EXE_weir")).args(command).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);

@@ -215,18 +215,17 @@ fn the_lag_is_not_0_while_something_is_not_copied() {
     const ALLOW: i8 = 3;
     const ALL: i8 = 2;
     const READ: i8 = 3;
-    let source = Broker::start(&[
-        "--authorizer.class.name=StandardAuthorizer",
-        "--allow.everyone.if.no.acl.found=true",
-    ]);
+    let authorizer =
+        ["--authorizer.class.name=StandardAuthorizer", "--allow.everyone.if.no.acl.found=true"];
+    let source = Broker::start(&authorizer);
     let mut there = source.client();
     there.create("t", 2);
     assert_eq!(there.produce("t", -1, &batch(3, 100)).unwrap().0, 0);
     let (metrics, disks) = (free_address(), source.dir.path().join("of-shadow"));
     let dirs = format!("--override=log.dirs={0}/1,{0}/2", disks.display());
     let of = format!("--weir.shadow.of={}", source.address);
-    let mut shadow =
-        Broker::start(&[&of, &dirs, "--weir.shards=2", "--weir.metrics.listen", &metrics]);
+    let flags = [&of, &dirs, "--weir.shards=2", "--weir.metrics.listen", &metrics];
+    let mut shadow = Broker::start(&[&flags[..], &authorizer].concat());
     until("the copy", || !lags(&metrics));
 
     // The source is silent, and no connection ends.
