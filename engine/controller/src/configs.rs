@@ -3,10 +3,11 @@
 use crate::controller::{Controller, IN_SYNC_MIN};
 use crate::topics::repeated;
 use metadata::alterations::{
-    self, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes, check_whole,
+    self, PER_IP, PER_IP_OVERRIDES, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, check_changes,
+    check_whole,
 };
 use metadata::changes::{Refusal, change_settings};
-use metadata::effective_config::SettingValues;
+use metadata::effective_config::{EffectiveConfig, SettingValues};
 use metadata::{group_settings, topic_settings};
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -107,14 +108,10 @@ impl Controller {
             }
             RESOURCE_GROUP => Ok(()),
             RESOURCE_BROKER if name.is_empty() => Ok(()),
-            RESOURCE_BROKER => {
-                match name.parse().is_ok_and(|id| self.state.brokers.contains_key(&id)) {
-                    true => Ok(()),
-                    false => {
-                        Err((ErrorCode::InvalidRequest, format!("broker {name} does not exist")))
-                    }
-                }
-            }
+            RESOURCE_BROKER => match self.state.brokers.keys().any(|id| id.to_string() == *name) {
+                true => Ok(()),
+                false => Err((ErrorCode::InvalidRequest, format!("broker {name} does not exist"))),
+            },
             _ => {
                 let why = "only topic, group and broker configurations can be altered";
                 Err((ErrorCode::InvalidRequest, why.to_owned()))
@@ -130,6 +127,32 @@ impl Controller {
         if self.is_standalone && settings.len() >= GROUPS_MAX && groups() >= GROUPS_MAX {
             let why = format!("at most {GROUPS_MAX} groups can have their own configuration");
             return Err((ErrorCode::PolicyViolation, why));
+        }
+        Ok(())
+    }
+
+    /// Rejects a change that puts a broker's settings out of bounds or makes them contradictory.
+    fn check_broker(
+        &self,
+        name: &str,
+        before: &SettingValues,
+        after: &SettingValues,
+    ) -> Result<(), Refusal> {
+        for (key, value) in after.iter().filter(|(key, value)| before.get(*key) != Some(value)) {
+            alterations::check_broker_value(key, value)?;
+        }
+        let [before, after] = [before, after].map(|set| self.on_broker_with(name, set));
+        let on_topic = &SettingValues::new();
+        let lags = |on_broker| EffectiveConfig { on_topic, on_broker }.check_together();
+        // An existing contradiction must not block unrelated changes, such as throttles.
+        if let (Ok(()), Err(why)) = (lags(&before), lags(&after)) {
+            return Err((ErrorCode::InvalidConfig, why));
+        }
+        if rejects_every_client(&after) && !rejects_every_client(&before) {
+            let why = format!(
+                "{PER_IP}=0 rejects every client; list the allowed addresses in {PER_IP_OVERRIDES}"
+            );
+            return Err((ErrorCode::InvalidConfig, why));
         }
         Ok(())
     }
@@ -175,6 +198,7 @@ impl Controller {
                 change(&mut set, &on_brokers)?;
                 // A standalone broker has no eligible leader replicas, so it may unset the value.
                 check_in_sync_min(name, if self.is_standalone { &set } else { &before }, &set)?;
+                self.check_broker(name, &before, &set)?;
             }
         }
         if validate_only {
@@ -196,6 +220,11 @@ impl Controller {
         self.write(records);
         Ok(())
     }
+}
+
+fn rejects_every_client(settings: &SettingValues) -> bool {
+    settings.get(PER_IP).is_some_and(|limit| limit == "0")
+        && settings.get(PER_IP_OVERRIDES).is_none_or(String::is_empty)
 }
 
 /// Who may lead next depends on `min.insync.replicas`: it is the same on all brokers (KIP-966).

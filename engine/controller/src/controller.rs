@@ -223,10 +223,25 @@ impl Controller {
         broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
     }
 
-    /// What is set on all brokers, or comes with this program's settings.
+    /// The broker settings that supply the defaults of topics and groups.
     pub(crate) fn on_brokers(&self) -> SettingValues {
+        self.on_broker_with("", &self.state.set_on(RESOURCE_BROKER, ""))
+    }
+
+    /// The settings in force if `set` is the dynamic configuration of this broker, or of all brokers
+    /// for an empty name. The values of a standalone broker apply to every topic.
+    pub(crate) fn on_broker_with(&self, name: &str, set: &SettingValues) -> SettingValues {
         let mut all = self.defaults.on_broker.clone();
-        all.extend(self.state.set_on(RESOURCE_BROKER, ""));
+        if !name.is_empty() {
+            all.extend(self.state.set_on(RESOURCE_BROKER, ""));
+        }
+        all.extend(set.clone());
+        if self.is_standalone
+            && name.is_empty()
+            && let Some(id) = self.state.brokers.keys().next()
+        {
+            all.extend(self.state.set_on(RESOURCE_BROKER, &id.to_string()));
+        }
         all
     }
 

@@ -18,6 +18,8 @@ mod reassignments;
 mod registration;
 pub mod requests;
 mod security;
+#[cfg(test)]
+mod standalone_tests;
 pub mod state;
 #[cfg(test)]
 mod tests;

@@ -37,6 +37,11 @@ pub trait ControllerRequest: Message + Send + 'static {
     /// The response that rejects the whole request.
     fn rejected(&self, error: ErrorCode, message: Option<&str>) -> Self::Response;
 
+    /// Turns the successes of a response into errors, because its records could not be stored.
+    fn not_stored(&self, response: &mut Self::Response, error: ErrorCode, message: &str) {
+        *response = self.rejected(error, Some(message));
+    }
+
     /// Removes the entries that are not authorized. `None` means that the request is authorized as a whole.
     fn withhold(&mut self, _: &Permits<'_>) -> Option<Withheld<Self::Response>> {
         None
@@ -56,7 +61,13 @@ pub trait RequestHandler {
 }
 
 macro_rules! requests {
-    (@in_parts) => {
+    (@entries $entries:ident) => {
+        fn not_stored(&self, response: &mut Self::Response, error: ErrorCode, message: &str) {
+            for entry in response.$entries.iter_mut().filter(|entry| entry.error_code == 0) {
+                (entry.error_code, entry.error_message) = (error.code(), Some(message.to_owned()));
+            }
+        }
+
         fn withhold(&mut self, permits: &Permits<'_>) -> Option<Withheld<Self::Response>> {
             Some(InParts::withhold(self, permits))
         }
@@ -65,10 +76,11 @@ macro_rules! requests {
             <Self as InParts>::put_back(response, withheld);
         }
     };
-    // The first line names the variables that the rows may use.
+    // The first line names the variables that the rows may use. Brackets name the response's list
+    // of entries that are authorized and decided one by one.
     (
         |$request:ident, $controller:ident, $quorum:ident, $rest:ident, $code:ident, $message:ident|
-        $($type:ident $($in_parts:ident)? => $response:ident, $decide:expr, $reject:expr;)*
+        $($type:ident $([$entries:ident])? => $response:ident, $decide:expr, $reject:expr;)*
     ) => {
         $(#[allow(unused_variables)]
         impl ControllerRequest for $type {
@@ -89,7 +101,7 @@ macro_rules! requests {
                 $reject
             }
 
-            $(requests!(@$in_parts);)?
+            $(requests!(@entries $entries);)?
         })*
 
         /// Calls the handler with the request type of `key`. Returns `None` for any other API.
@@ -180,7 +192,7 @@ requests! {
             });
             AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
         };
-    CreateTopicsRequest in_parts => CreateTopicsResponse,
+    CreateTopicsRequest [topics] => CreateTopicsResponse,
         controller.create_topics(request, rest).await,
         CreateTopicsResponse {
             topics: request.topics.iter().map(|topic| CreatableTopicResult {
@@ -191,10 +203,10 @@ requests! {
             }).collect(),
             ..Default::default()
         };
-    DeleteTopicsRequest in_parts => DeleteTopicsResponse,
+    DeleteTopicsRequest [responses] => DeleteTopicsResponse,
         controller.delete_topics(request, rest).await,
         reject_deletions(request, error_code, error_message.as_deref());
-    CreatePartitionsRequest in_parts => CreatePartitionsResponse,
+    CreatePartitionsRequest [results] => CreatePartitionsResponse,
         controller.create_partitions(request, rest).await,
         CreatePartitionsResponse {
             results: request.topics.iter().map(|topic| CreatePartitionsTopicResult {
@@ -204,13 +216,13 @@ requests! {
             }).collect(),
             ..Default::default()
         };
-    AlterConfigsRequest in_parts => AlterConfigsResponse,
+    AlterConfigsRequest [responses] => AlterConfigsResponse,
         controller.alter_configs(request, rest).await,
         AlterConfigsResponse {
             responses: reject_resources!(request, error_code, error_message),
             ..Default::default()
         };
-    IncrementalAlterConfigsRequest in_parts => IncrementalAlterConfigsResponse,
+    IncrementalAlterConfigsRequest [responses] => IncrementalAlterConfigsResponse,
         controller.incremental_alter_configs(request, rest).await,
         IncrementalAlterConfigsResponse {
             responses: reject_resources!(request, error_code, error_message),

@@ -615,28 +615,9 @@ fn leadership_goes_back_to_the_first_replica_once_it_is_in_sync() {
     assert_eq!(all.now().0, 1);
 }
 
-fn decide<R: ControllerRequest>(controller: &mut Controller, request: &R) -> R::Response {
+pub(crate) fn decide<R: ControllerRequest>(
+    controller: &mut Controller,
+    request: &R,
+) -> R::Response {
     model::at_once(request.decide(controller, &QuorumView::default(), &mut async || ()))
-}
-
-#[test]
-fn a_standalone_broker_limits_partitions_and_deletion_frees_names_and_partitions() {
-    use ErrorCode::{InvalidTopicException, None, PolicyViolation, TopicAlreadyExists};
-    let controller =
-        &mut Controller::standalone(crate::state::State::default(), 1, Defaults::offline(), 1);
-    let create = |controller: &mut Controller, name: &str, count| {
-        let topic = CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: Some(count),
-            ..Default::default()
-        };
-        controller.create_own_topic(&topic).map_or_else(|(error, _)| error, |()| None)
-    };
-    controller.state.partition_count = model::limits::PARTITIONS_MAX - 3;
-    let results = [("a.b", 2), ("a_b", 1), ("a.b", 1), ("c", 2), ("d", 1)]
-        .map(|(name, count)| create(controller, name, count));
-    assert_eq!(results, [None, InvalidTopicException, TopicAlreadyExists, PolicyViolation, None]);
-    let topic_names = vec!["a.b".to_owned()];
-    decide(controller, &DeleteTopicsRequest { topic_names, ..Default::default() });
-    assert_eq!(create(controller, "a_b", 2), None);
 }

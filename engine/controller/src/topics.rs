@@ -55,7 +55,9 @@ impl Controller {
     /// The topic is invalid, or it exists.
     pub fn create_own_topic(&mut self, topic: &CreatableTopic) -> Result<(), Refusal> {
         // The limit per request does not apply, because num.partitions may exceed it.
-        let new = self.check_new(topic, &mut -i64::from(PARTITIONS_PER_TOPIC_MAX))?;
+        let mut partitions = -i64::from(PARTITIONS_PER_TOPIC_MAX);
+        // Contradictory broker defaults must not prevent the internal topics.
+        let new = self.check_new(topic, &SettingValues::new(), &mut partitions)?;
         self.make(&topic.name, new);
         Ok(())
     }
@@ -81,7 +83,7 @@ impl Controller {
                     let why = "the broker creates an internal topic when it is first used";
                     Err((ErrorCode::InvalidTopicException, why.to_owned()))
                 }
-                false => self.check_new(topic, &mut partitions),
+                false => self.check_new(topic, &self.on_brokers(), &mut partitions),
             };
             let mut result =
                 CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
@@ -104,7 +106,12 @@ impl Controller {
         CreateTopicsResponse { topics, ..Default::default() }
     }
 
-    fn check_new(&mut self, topic: &CreatableTopic, partitions: &mut i64) -> Result<New, Refusal> {
+    fn check_new(
+        &mut self,
+        topic: &CreatableTopic,
+        on_brokers: &SettingValues,
+        partitions: &mut i64,
+    ) -> Result<New, Refusal> {
         if TopicName::new(&topic.name).is_none() {
             let why = "a topic name has 1 to 249 of the characters a-z, A-Z, 0-9, '.', '_' and '-'";
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
@@ -121,7 +128,7 @@ impl Controller {
             );
             return Err((ErrorCode::InvalidTopicException, why));
         }
-        let settings = new_topics::settings_of(&topic.configs, &self.on_brokers())?;
+        let settings = new_topics::settings_of(&topic.configs, on_brokers)?;
         let replicas = match &topic.assignments[..] {
             [] => {
                 let factor = topic.replication_factor.unwrap_or(self.defaults.replication_factor);
@@ -135,15 +142,16 @@ impl Controller {
                     return Err((ErrorCode::InvalidPartitions, why));
                 }
                 // Before so many are placed.
-                self.count_more(partitions, count as usize)?;
+                self.check_partition_limits(*partitions, count as usize)?;
                 self.place(count, self.clamped(copies))?
             }
             assigned => {
                 let replicas = self.assigned(topic, assigned)?;
-                self.count_more(partitions, replicas.len())?;
+                self.check_partition_limits(*partitions, replicas.len())?;
                 replicas
             }
         };
+        *partitions += replicas.len() as i64;
         Ok(New { replicas, settings })
     }
 
@@ -339,7 +347,7 @@ impl Controller {
             return Err((ErrorCode::InvalidTopicException, why.to_owned()));
         }
         let (more, copies) = (asked.count - count, topic.partitions[&0].replicas.len());
-        self.count_more(added, more as usize)?;
+        self.check_partition_limits(*added, more as usize)?;
         let replicas = match &asked.assignments {
             None => self.place(more, copies)?,
             Some(assigned) if assigned.len() == more as usize => {
@@ -352,6 +360,7 @@ impl Controller {
                 return Err((ErrorCode::InvalidReplicaAssignment, why));
             }
         };
+        *added += i64::from(more);
         if !validate_only {
             let new = replicas.into_iter().zip(count..);
             let records: Vec<_> =
@@ -382,10 +391,9 @@ impl Controller {
         }
     }
 
-    /// Counts new partitions against the limits of one request and of a standalone broker.
-    fn count_more(&self, partitions: &mut i64, more: usize) -> Result<(), Refusal> {
-        *partitions += more as i64;
-        if *partitions > PARTITIONS_PER_REQUEST_MAX {
+    /// Checks new partitions against the limits of one request and of a standalone broker.
+    fn check_partition_limits(&self, accepted: i64, more: usize) -> Result<(), Refusal> {
+        if accepted + more as i64 > PARTITIONS_PER_REQUEST_MAX {
             let why =
                 format!("one request can create at most {PARTITIONS_PER_REQUEST_MAX} partitions");
             return Err((ErrorCode::PolicyViolation, why));

@@ -228,23 +228,31 @@ pub fn check_for_controllers(
     check_named(changes)?;
     let is_set = |change: &&IncrementalConfig| matches!(change.config_operation, SET | APPEND);
     for change in changes.iter().filter(is_set).filter(|_| resource_type == RESOURCE_BROKER) {
-        let (name, value) = (change.name.as_str(), change.value.as_deref().unwrap_or_default());
-        let invalid = |why: &str| (ErrorCode::InvalidConfig, format!("{name}={value:?}: {why}"));
-        // Where Apache Kafka's brokers have other bounds theirs count: this one takes the nearest.
-        let within = |min, max| Kind::Number(min, max).read(value).map_err(|why| invalid(&why));
-        match name {
-            "message.max.bytes" => drop(within(0, i32::MAX.into())?),
-            "log.segment.bytes" => drop(within(1 << 20, i32::MAX.into())?),
-            "log.retention.ms" if within(i64::MIN, i64::MAX)? == "0" => {
-                return Err(invalid("the value must be -1 or at least 1"));
-            }
-            "log.retention.ms" | PER_IP_OVERRIDES => {}
-            _ if setting_of(resource_type, name).is_ok() || READ_AT_START.contains(&name) => {
-                read_setting(resource_type, name, value)?;
-            }
-            // It may be one of Kafka's own.
-            _ => {}
+        check_broker_value(&change.name, change.value.as_deref().unwrap_or_default())?;
+    }
+    Ok(())
+}
+
+/// Checks a dynamic broker value against the bounds that Apache Kafka's brokers apply.
+///
+/// # Errors
+/// The value is out of bounds, or the setting is not dynamic.
+pub fn check_broker_value(name: &str, value: &str) -> Result<(), Refusal> {
+    let invalid = |why: &str| (ErrorCode::InvalidConfig, format!("{name}={value:?}: {why}"));
+    // Where Apache Kafka's brokers have other bounds theirs count: this one takes the nearest.
+    let within = |min, max| Kind::Number(min, max).read(value).map_err(|why| invalid(&why));
+    match name {
+        "message.max.bytes" => drop(within(0, i32::MAX.into())?),
+        "log.segment.bytes" => drop(within(1 << 20, i32::MAX.into())?),
+        "log.retention.ms" if within(i64::MIN, i64::MAX)? == "0" => {
+            return Err(invalid("the value must be -1 or at least 1"));
         }
+        "log.retention.ms" | PER_IP_OVERRIDES => {}
+        _ if setting_of(RESOURCE_BROKER, name).is_ok() || READ_AT_START.contains(&name) => {
+            read_setting(RESOURCE_BROKER, name, value)?;
+        }
+        // It may be one of Kafka's own.
+        _ => {}
     }
     Ok(())
 }

@@ -8,9 +8,7 @@ use metadata::authorization::NO_AUTHORIZER;
 use model::ErrorCode;
 use wire::{ApiKey, WireError};
 
-/// A response is charged in advance as a multiple of its request, up to this size. The multiple is
-/// that of CreateTopics, which returns every setting of a topic.
-const RESPONSE_FACTOR: usize = 100;
+/// A response is charged in advance as a multiple of its request, up to this size.
 const RESPONSE_ESTIMATE_MAX: usize = 16 * 1024 * 1024;
 
 struct Incoming<'a> {
@@ -45,6 +43,8 @@ pub(crate) async fn handle(
     request: &Request,
     size: &mut ResponseSize,
 ) -> Result<Outcome, WireError> {
-    size.add((request.payload.len() * RESPONSE_FACTOR).min(RESPONSE_ESTIMATE_MAX)).await?;
+    // CreateTopics returns every setting of each topic, and the other APIs at most an error message.
+    let factor = if key == ApiKey::CreateTopics { 100 } else { 16 };
+    size.add((request.payload.len() * factor).min(RESPONSE_ESTIMATE_MAX)).await?;
     dispatch(key, Incoming { topics, request }).await.ok_or(WireError::UnknownApi(key as i16))?
 }

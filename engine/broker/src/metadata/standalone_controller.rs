@@ -19,14 +19,16 @@ use wire::metadata_records::MetadataRecord;
 /// Decides a request. When this returns, its changes are durable and visible on every shard.
 pub(crate) async fn decide<R: ControllerRequest>(shard: &Rc<Shard>, request: R) -> R::Response {
     let on_first_shard = |shard: Rc<Shard>| async move {
-        let mut slice = Slice::begin();
+        let (mut slice, mut response) = (Slice::begin(), None);
         let decision = async |controller: &mut Controller| {
-            request
-                .decide(controller, &QuorumView::default(), &mut async || slice.rest().await)
-                .await
+            let mut rest = async || slice.rest().await;
+            response = Some(request.decide(controller, &QuorumView::default(), &mut rest).await);
         };
-        let result = transact(&shard, decision).await;
-        result.unwrap_or_else(|(error, why)| request.rejected(error, Some(&why)))
+        if let Err((error, why)) = transact(&shard, decision).await {
+            let Some(response) = &mut response else { return request.rejected(error, Some(&why)) };
+            request.not_stored(response, error, &why);
+        }
+        response.expect("the controller has decided")
     };
     shard.call(0, on_first_shard).await
 }
@@ -55,10 +57,10 @@ pub(super) async fn create_own_topics(
     shard.call(0, on_first_shard).await
 }
 
-async fn transact<T>(
+async fn transact(
     shard: &Rc<Shard>,
-    decision: impl AsyncFnOnce(&mut Controller) -> T,
-) -> Result<T, Refusal> {
+    decision: impl AsyncFnOnce(&mut Controller),
+) -> Result<(), Refusal> {
     let catalogue = shard.catalogue();
     let turn = catalogue.turns.take(());
     turn.come().await;
@@ -66,10 +68,10 @@ async fn transact<T>(
         Some(controller) => controller,
         None => load(shard).await?,
     };
-    let outcome = decision(&mut controller).await;
+    decision(&mut controller).await;
     store(shard, &controller.take_written()).await?;
     catalogue.controller.set(Some(controller));
-    Ok(outcome)
+    Ok(())
 }
 
 async fn load(shard: &Shard) -> Result<Controller, Refusal> {
