@@ -43,7 +43,8 @@ impl Three {
 
     pub(crate) fn until_all_serve(&self) -> Result<(), String> {
         for _ in 0..600 {
-            if self.weir("cluster brokers").is_ok_and(|told| told.matches("serves").count() == 3) {
+            if self.weir("cluster brokers").is_ok_and(|told| told.matches("unfenced").count() == 3)
+            {
                 return Ok(());
             }
             std::thread::sleep(std::time::Duration::from_millis(200));

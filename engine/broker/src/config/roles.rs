@@ -202,7 +202,8 @@ impl Values {
             }
             None => {
                 return Err(format!(
-                    "{ROLES}={}: there is no controller listener; add {own}://:9093 to listeners",
+                    "{ROLES}={}: there is no controller listener; add {own}://:9093 to listeners, \
+                     or set {ROLES}=broker",
                     self.text(ROLES)
                 ));
             }

@@ -146,8 +146,7 @@ impl MetadataListener {
         timer::sleep(Duration::from_millis(WAIT_MS as u64) + RETRY).await;
         let Member { heard_at, unheard_at, changed, .. } = &*self.member;
         changed.until(|| (sent_at..heard_at.get()).contains(&unheard_at.get()).then_some(())).await;
-        "the controller did not respond, and heartbeats have rediscovered the active controller"
-            .to_owned()
+        "the controller did not respond, and another may now be active".to_owned()
     }
 
     async fn take(

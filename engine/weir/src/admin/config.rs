@@ -142,6 +142,7 @@ async fn alter_and_tell(
     dry_run: bool,
 ) -> Result<(), String> {
     alter(cluster, kind, name, changes, dry_run).await?;
+    let name = if name.is_empty() { "all brokers" } else { name };
     print_line(&format!("{name}: {}", if dry_run { "validated, not changed" } else { "changed" }));
     Ok(())
 }

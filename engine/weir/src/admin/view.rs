@@ -18,11 +18,18 @@ pub(crate) struct View {
     rows: Vec<Vec<Value>>,
     /// Additional JSON keys, each with the index of the column that it repeats.
     legacy_keys: Vec<(&'static str, usize)>,
+    /// A column, a published JSON value in it, and the term that tables show instead.
+    terms: Vec<(&'static str, &'static str, &'static str)>,
 }
 
 impl View {
     pub(crate) fn new(columns: &[&'static str]) -> Self {
-        Self { columns: columns.to_vec(), rows: Vec::new(), legacy_keys: Vec::new() }
+        Self {
+            columns: columns.to_vec(),
+            rows: Vec::new(),
+            legacy_keys: Vec::new(),
+            terms: Vec::new(),
+        }
     }
 
     /// Repeats `column`, if the view has it, under the JSON key that earlier releases used.
@@ -30,6 +37,25 @@ impl View {
         let index = self.columns.iter().position(|name| *name == column);
         self.legacy_keys.extend(index.map(|index| (key, index)));
         self
+    }
+
+    /// Shows a value of `column` as Kafka's term in tables. JSON keeps the value.
+    pub(crate) fn term(
+        mut self,
+        column: &'static str,
+        value: &'static str,
+        term: &'static str,
+    ) -> Self {
+        self.terms.push((column, value, term));
+        self
+    }
+
+    fn table_cells(&self, row: &[Value]) -> Vec<String> {
+        let cell = |(column, value): (&&str, &Value)| {
+            let term = self.terms.iter().find(|(name, json, _)| name == column && value == json);
+            term.map_or_else(|| plain(value), |(.., term)| (*term).to_owned())
+        };
+        self.columns.iter().zip(row).map(cell).collect()
     }
 
     pub(crate) fn row(&mut self, cells: Vec<Value>) {
@@ -55,8 +81,7 @@ impl View {
 
     /// The rows in columns as wide as they need; numbers to the right.
     pub(crate) fn table(&self) -> String {
-        let shown: Vec<Vec<String>> =
-            self.rows.iter().map(|row| row.iter().map(plain).collect()).collect();
+        let shown: Vec<Vec<String>> = self.rows.iter().map(|row| self.table_cells(row)).collect();
         let width = |at: usize| {
             let cells = shown.iter().map(|row| row[at].chars().count());
             cells.chain([self.columns[at].len()]).max().unwrap_or(0)
@@ -160,5 +185,13 @@ mod tests {
             "TOPIC        LOG-END-OFFSET\na-long-name               7\nb                         -\n"
         );
         assert_eq!(view.json()[0], json!({"topic": "a-long-name", "log_end_offset": 7}));
+    }
+
+    #[test]
+    fn a_term_changes_only_its_column_of_the_table() {
+        let mut view = View::new(&["RACK", "STATE"]).term("STATE", "away", "fenced");
+        view.row(vec!["away".into(), "away".into()]);
+        assert_eq!(view.table(), "RACK  STATE\naway  fenced\n");
+        assert_eq!(view.json()[0]["state"], "away");
     }
 }

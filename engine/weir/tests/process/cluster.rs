@@ -517,7 +517,7 @@ fn without_a_majority_a_broker_still_says_what_it_knows_and_what_to_do() {
     [1, 2].into_iter().for_each(|which| cluster.kill_one(which));
     cluster.until(|_| {
         let (is_done, said) = cluster.does(&["describe"]);
-        let tells_all = ["none answers", "partitions without leader", "recover-quorum"]
+        let tells_all = ["none responds", "partitions without leader", "recover-quorum"]
             .iter()
             .all(|part| said.contains(part));
         (!is_done && tells_all).then_some(())

@@ -37,7 +37,10 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
     let mut view =
         View::new(&["CONTROLLER", "ADDRESS", "ROLE", "LAG", "LAST-FETCH-AGE-MS", "DIRECTORY"])
             .legacy_key("LAG", "behind")
-            .legacy_key("LAST-FETCH-AGE-MS", "silent_ms");
+            .legacy_key("LAST-FETCH-AGE-MS", "silent_ms")
+            .term("ROLE", "active", "leader")
+            .term("ROLE", "votes", "follower")
+            .term("ROLE", "no vote", "observer");
     let mut row = |one: &QuorumReplica, role: &str| {
         let behind = (one.log_end_offset >= 0).then_some(end - one.log_end_offset);
         let heard_ms = one.last_fetch_timestamp.max(one.last_caught_up_timestamp);

@@ -28,7 +28,7 @@ use wire::messages::{
 pub(crate) enum Verb {
     /// Show the cluster id, controllers, feature levels and partition health
     Describe,
-    /// List brokers with their leader and replica counts; the state `away` means fenced
+    /// List brokers with their leader and replica counts; JSON reports a fenced broker as `away`
     Brokers,
     /// List the controller quorum: the leader, voters, observers and their lag
     Controllers,
@@ -145,14 +145,20 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let versions: ApiVersionsResponse = cluster.ask(&request).await?;
     let features: Vec<String> =
         versions.features.iter().map(|one| format!("{}={}", one.name, one.level)).collect();
-    let mut view = View::new(&["NAME", "VALUE"]).legacy_key("NAME", "what");
+    const NO_CONTROLLER: &str = "none answers: all else is what a broker heard last";
+    let mut view = View::new(&["NAME", "VALUE"])
+        .legacy_key("NAME", "what")
+        .term("NAME", "brokers away", "fenced brokers")
+        .term("NAME", "partitions that lack replicas", "under-replicated partitions")
+        .term("NAME", "partitions not led by their first replica", "non-preferred leaders")
+        .term("VALUE", NO_CONTROLLER, "none responds; the other rows may be stale");
     let mut tell = |what: &str, value: Value| view.row(vec![json!(what), value]);
     tell("cluster id", json!(id));
     tell("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
     tell("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
     let controllers = quorum(cluster).await;
     if controllers.is_err() {
-        tell("active controller", json!("none answers: all else is what a broker heard last"));
+        tell("active controller", json!(NO_CONTROLLER));
     }
     if let Ok(Some(quorum)) = &controllers {
         let voters: Vec<i32> = quorum.current_voters.iter().map(|one| one.replica_id).collect();
@@ -178,8 +184,11 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let sizes = sizes_by_broker(cluster).await;
     let columns =
         ["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "OUT-OF-SYNC", "BYTES"];
-    let mut view =
-        View::new(&columns).legacy_key("LEADERS", "leads").legacy_key("OUT-OF-SYNC", "lacks");
+    let mut view = View::new(&columns)
+        .legacy_key("LEADERS", "leads")
+        .legacy_key("OUT-OF-SYNC", "lacks")
+        .term("STATE", "away", "fenced")
+        .term("STATE", "serves", "unfenced");
     for broker in brokers {
         let id = broker.broker_id;
         let count =

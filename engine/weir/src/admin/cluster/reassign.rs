@@ -461,7 +461,8 @@ async fn verify(
     let moving = ongoing(cluster).await?;
     let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
         .legacy_key("ADDING", "coming")
-        .legacy_key("REMOVING", "going");
+        .legacy_key("REMOVING", "going")
+        .term("STATE", "moves", "in progress");
     let mut rest = Vec::new();
     for ((topic, partition), [replicas, coming, going]) in &moving {
         view.row(vec![

@@ -51,7 +51,7 @@ fn controllers_at_risk(
 ) -> Reasons {
     let voters = &quorum.current_voters;
     if voters.len() < first.current_voters.len() {
-        return vec![("controllers".to_owned(), "one has just lost its vote".to_owned())];
+        return vec![("controllers".to_owned(), "a voter has just been removed".to_owned())];
     }
     let has_part = voters.iter().any(|one| one.replica_id == node);
     if !has_part || is_missed(node, quorum) {
@@ -82,7 +82,10 @@ fn controllers_at_risk(
     if left > voters.len() / 2 {
         return Vec::new();
     }
-    let why = format!("{away:?} away or behind, and {left} of {} are no majority", voters.len());
+    let why = format!(
+        "{away:?} are offline or lagging, so {left} of {} voters would remain",
+        voters.len()
+    );
     vec![("controllers".to_owned(), why)]
 }
 
@@ -173,7 +176,7 @@ pub(super) async fn check(
                             .to_owned(),
                     );
                 }
-                vec![("controllers".to_owned(), "none of them says how they are".to_owned())]
+                vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
             }
             None => Vec::new(),
         };
