@@ -4,6 +4,7 @@ use crate::{admin, recovery, serve, tools};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
+use model::text::{Secrets, printable};
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
@@ -114,14 +115,21 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn run(args: Vec<OsString>) -> ExitCode {
-    let is_serve = args.get(1).is_some_and(|command| command == "serve");
+    let takes_secrets = args.iter().skip(1).any(|word| word == "serve" || word == "user");
+    let secrets = Secrets::of(&args);
     let matches = match command().try_get_matches_from(serve::with_kafka_flags(args)) {
         Ok(matches) => matches,
         Err(mut error) => {
-            if is_serve {
+            if takes_secrets {
                 hide_stray_value(&mut error);
             }
-            let _ = error.print();
+            if error.use_stderr() {
+                for line in secrets.redact(&error.to_string()).lines() {
+                    let _ = writeln!(std::io::stderr(), "{}", printable(line));
+                }
+            } else {
+                let _ = error.print();
+            }
             return ExitCode::from(u8::from(error.use_stderr()) * 2);
         }
     };
@@ -160,7 +168,8 @@ fn hide_stray_value(error: &mut clap::Error) {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
     let is_flag = argument.starts_with('-') && !argument.starts_with("---");
     if error.kind() == ErrorKind::UnknownArgument && !is_flag {
-        let advice = "[hidden]: quote values that contain spaces, and name a file with --config";
+        let advice = "[hidden]: quote values that contain spaces, and name a file with --config or \
+                      --password-file";
         error.insert(ContextKind::InvalidArg, ContextValue::String(advice.to_owned()));
         error.remove(ContextKind::Suggested);
     }

@@ -34,6 +34,10 @@ def in_refused_input(deployment, key, secrets):
     sasl = "listeners=SASL_PLAINTEXT://127.0.0.1:0\nsasl.enabled.mechanisms=PLAIN\n"
     sasl += "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
     deployment.write("broken-jaas", f'KafkaServer {{ {PLAIN} password="{MARK}" {MARK} }};')
+    for line in [f"config set broker 1 ssl.key.password:{MARK}", f"user set alice {MARK}"]:
+        code, output = output_of(WEIR, *line.split(), "-b", deployment.localize("127.0.0.1:9099"))
+        assert code == 2, output
+        assert_hidden(secrets, output, line)
     closed = deployment.localize("127.0.0.1:9099")
     for text in [
         f"{tls}ssl.keystore.key=<node.key>",
