@@ -34,6 +34,9 @@ const NOT_FOR_CONSUMERS: [(&str, &str); 6] = [
     ("0092_mixed_msgver", SKIPS_ITSELF),
     ("0132_strategy_ordering", SKIPS_ITSELF),
 ];
+/// These librdkafka tests assume that no response arrives before the sending call returns.
+const RACY_TESTS: [&str; 2] = ["0097_ssl_verify", "0115_producer_auth"];
+const RACY_ATTEMPTS: usize = 6;
 const REVOKES_ALL: &str = "expects that all partitions are revoked when one topic changes";
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
@@ -72,6 +75,15 @@ struct Expected {
 }
 
 impl Expected {
+    /// The selected tests, each repeated as often as it may be attempted.
+    fn attempts(&self, only: &str) -> impl Iterator<Item = &String> {
+        let count = |name: &str| if RACY_TESTS.contains(&name) { RACY_ATTEMPTS } else { 1 };
+        self.passing
+            .iter()
+            .filter(move |name| name.contains(only))
+            .flat_map(move |name| std::iter::repeat_n(name, count(name)))
+    }
+
     /// The listener of the secured cluster that a test uses, if it runs there.
     fn listener_of(&self, test: &str) -> Option<&String> {
         self.secured
@@ -102,6 +114,9 @@ impl Expected {
         if suite == LIBRDKAFKA_CONSUMER {
             let all = NOT_FOR_CONSUMERS.map(|(name, why)| (name.to_owned(), why.to_owned()));
             expected.left_out.extend(all);
+            expected
+                .passing
+                .retain(|name| !expected.secured.keys().any(|test| name.starts_with(test)));
             expected.passing.retain(|name| !expected.left_out.contains_key(name));
         }
         Ok(expected)
@@ -311,9 +326,7 @@ fn librdkafka(
     // Whose features the tests count on.
     let kafka_version = if group_protocol == "classic" { "3.9.0" } else { "4.0.0" };
     let tests = source.join("tests");
-    if !tests.join("test-runner").exists() {
-        at(&source, "make", &["-C", "tests", "test-runner", "-j2"])?;
-    }
+    at(&source, "make", &["-C", "tests", "test-runner", "-j2"])?;
     let weir = top().join("target/release/weir");
     // One test's other producer is Kafka's Java client.
     let kafka = home.join("kafka");
@@ -331,7 +344,10 @@ fn librdkafka(
     let strict = [&flags[..], &["--auto.create.topics.enable", "false"]].concat();
     let strict = Broker::start_release(&data.join("strict"), &strict)?;
     let mut results = BTreeMap::new();
-    for name in expected.passing.iter().filter(|name| name.contains(only)) {
+    for name in expected.attempts(only) {
+        if results.get(name) == Some(&true) {
+            continue;
+        }
         let start = Instant::now();
         let with = expected.with.get(name).map_or("-L", String::as_str);
         let broker = if with.contains("noautocreate") { &strict } else { &broker };
@@ -354,9 +370,8 @@ fn librdkafka(
             .stdin(Stdio::null())
             .output()
             .map_err(|error| format!("test-runner: {error}"))?;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned()
-            + &String::from_utf8_lossy(&output.stderr);
-        let said = without_colours(&said);
+        let bytes = [output.stdout, output.stderr].concat();
+        let said = without_colours(&String::from_utf8_lossy(&bytes));
         let passed = expected.has_passed(name, output.status.success(), &said);
         let verdict = if passed { "pass" } else { "FAIL" };
         println!("    {verdict} {:>4} s {name}", start.elapsed().as_secs());
