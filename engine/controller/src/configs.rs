@@ -78,6 +78,10 @@ impl Controller {
                     let why = "the request names this resource twice".to_owned();
                     Err((ErrorCode::InvalidRequest, why))
                 }
+                // As in Kafka, an unknown resource type is reported before any invalid setting.
+                false if !matches!(one.0, RESOURCE_TOPIC | RESOURCE_GROUP | RESOURCE_BROKER) => {
+                    self.check_there(*one)
+                }
                 false => change(self, place),
             };
             if changed.is_ok() && !validate_only && one.0 != RESOURCE_GROUP && !self.is_standalone {

@@ -95,3 +95,21 @@ fn a_standalone_broker_limits_partitions_and_deletion_frees_names_and_partitions
     decide(controller, &DeleteTopicsRequest { topic_names, ..Default::default() });
     assert_eq!(create(controller, "a_b", 2), None);
 }
+
+#[test]
+fn an_unknown_resource_type_is_reported_before_an_invalid_operation() {
+    let subtract = IncrementalConfig {
+        name: "max.message.bytes".into(),
+        config_operation: 3,
+        value: Some("1".into()),
+    };
+    let resource = IncrementalConfigsResource {
+        resource_type: 3,
+        resource_name: "t".into(),
+        configs: vec![subtract],
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let response = decide(&mut standalone(), &request);
+    assert_eq!(response.responses[0].error_code, ErrorCode::InvalidRequest.code());
+}
