@@ -1,4 +1,4 @@
-//! A short budget of the compaction rig; `cargo xtask sim --simulation compaction` runs a longer one.
+//! Runs a few seeds of the compaction simulation; `cargo xtask sim --simulation compaction` runs more.
 
 use sim::compaction_rig::{Outcome, run};
 use sim::seeds::run_seeds;

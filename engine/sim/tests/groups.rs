@@ -1,4 +1,4 @@
-//! A short budget of the group rig; `cargo xtask sim --simulation groups` runs a longer one.
+//! Runs a few seeds of the group simulation; `cargo xtask sim --simulation groups` runs more.
 
 use sim::group_rig::{Outcome, run};
 use sim::seeds::run_seeds;

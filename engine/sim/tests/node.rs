@@ -1,4 +1,4 @@
-//! A short budget of the node rig; `cargo xtask sim --simulation node` runs a longer one.
+//! Runs a few seeds of the node simulation; `cargo xtask sim --simulation node` runs more.
 
 use sim::node_rig::{Outcome, run};
 use sim::seeds::run_seeds;
