@@ -32,8 +32,15 @@ const LAYERS: &[(&str, &str)] = &[
 ];
 
 /// Only the dispatcher and the data path import `Shard`. Other handlers get a narrower context.
-const KNOW_THE_SHARD: &[&str] =
-    &["dispatch", "mail", "context", "data::produce", "data::fetch", "shares::share_fetch"];
+const KNOW_THE_SHARD: &[&str] = &[
+    "dispatch",
+    "mail",
+    "context",
+    "data::produce",
+    "data::fetch",
+    "data::fetch_reads",
+    "shares::share_fetch",
+];
 
 /// A module's path from the root of its crate: none for the root itself.
 type Module = Vec<String>;

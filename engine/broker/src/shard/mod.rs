@@ -3,6 +3,7 @@
 //! Shards hand work to each other through mailboxes. Higher modules interpret client requests.
 
 pub(crate) mod advertised_brokers;
+mod buffers;
 pub(crate) mod catalogue;
 pub(crate) mod membership;
 pub(crate) mod moves;

@@ -109,13 +109,11 @@ const AT_A_TIME: usize = 32;
 /// What could not be done for want of space is tried again so often.
 const MEND_EVERY: Duration = Duration::from_secs(5);
 
-const HEAD_CHUNK_BYTES: usize = 64 * 1024;
+pub(super) const HEAD_CHUNK_BYTES: usize = 64 * 1024;
 /// Requests of a shard that decompress in slices at a time: so many slices are in a turn.
 const UNPACKING_AT_A_TIME: usize = 2;
 /// The same of large answers; two at least, since nobody waits for more than half of a budget.
 const LARGE_ANSWERS_AT_A_TIME: usize = 2;
-/// A larger answer's memory is given back once it is made.
-const SCRATCH_BYTES_KEPT: usize = 1024 * 1024;
 
 /// One core's world.
 pub(crate) struct Shard {
@@ -139,11 +137,11 @@ pub(crate) struct Shard {
     catalogue: OnceCell<Rc<Catalogue>>,
     /// The journals are begun: clients may come.
     pub(crate) begun: Cell<bool>,
-    head_pool: RefCell<ChunkPool>,
-    head: RefCell<ChunkWriter>,
-    scratch: RefCell<Vec<u8>>,
-    spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
-    spare_shares: RefCell<Vec<Box<ShardPart>>>,
+    pub(super) head_pool: RefCell<ChunkPool>,
+    pub(super) head: RefCell<ChunkWriter>,
+    pub(super) scratch: RefCell<Vec<u8>>,
+    pub(super) spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
+    pub(super) spare_shares: RefCell<Vec<Box<ShardPart>>>,
     pub(crate) parked_fetches: ParkedFetches,
     pub(crate) lingers: Lingers,
     pub(crate) request_memory: RequestMemory,
@@ -165,7 +163,7 @@ pub(crate) struct Shard {
     /// What share groups work on here, and the sessions of their members that are connected here.
     pub(crate) shared: SharedPartitions,
     pub(crate) share_sessions: ShareSessions,
-    spare_rewriters: RefCell<Vec<BatchRewriter>>,
+    pub(super) spare_rewriters: RefCell<Vec<BatchRewriter>>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) membership: Membership,
     pub(crate) moves: Moves,
@@ -824,81 +822,6 @@ impl Shard {
         self.unpacked.is_used()
             || self.large_answers.is_used()
             || self.other_answer_memory.is_short()
-    }
-
-    /// Memory to change the batches of a request in.
-    pub(crate) fn take_rewriter(&self) -> BatchRewriter {
-        let mut rewriter = self.spare_rewriters.borrow_mut().pop().unwrap_or_default();
-        rewriter.begin_request();
-        rewriter
-    }
-
-    pub(crate) fn give_back_rewriter(&self, rewriter: BatchRewriter) {
-        if rewriter.capacity() <= 4 * SCRATCH_BYTES_KEPT {
-            self.spare_rewriters.borrow_mut().push(rewriter);
-        }
-    }
-
-    /// Encodes a response head with `encode` and returns it as bytes that can be sent; the memory
-    /// is used again.
-    pub(crate) fn encode_head(&self, encode: impl FnOnce(&mut Vec<u8>)) -> SharedBytes {
-        let mut scratch = self.scratch.borrow_mut();
-        scratch.clear();
-        encode(&mut scratch);
-        let kept = self.keep(&scratch);
-        // Of one large answer not for ever.
-        scratch.shrink_to(SCRATCH_BYTES_KEPT);
-        kept
-    }
-
-    /// Copies `bytes` into memory that can be sent.
-    fn keep(&self, bytes: &[u8]) -> SharedBytes {
-        if bytes.len() > HEAD_CHUNK_BYTES {
-            return SharedBytes::copy_of(bytes);
-        }
-        let mut head = self.head.borrow_mut();
-        if head.remaining() < bytes.len() {
-            let mut pool = self.head_pool.borrow_mut();
-            let full = std::mem::replace(&mut *head, pool.take_or_grow());
-            pool.retire(full);
-        }
-        let start = head.filled();
-        head.append(bytes);
-        head.share(start..start + bytes.len())
-    }
-
-    pub(crate) fn take_pieces(&self) -> Vec<SharedBytes> {
-        self.spare_pieces.borrow_mut().pop().unwrap_or_default()
-    }
-
-    pub(crate) fn give_back_pieces(&self, mut pieces: Vec<SharedBytes>) {
-        pieces.clear();
-        self.spare_pieces.borrow_mut().push(pieces);
-    }
-
-    pub(crate) fn take_share(&self) -> Box<ShardPart> {
-        self.spare_shares.borrow_mut().pop().unwrap_or_default()
-    }
-
-    /// A share for another shard to fill. Refreshed shares come from there, so boxes would gather here:
-    /// what is too many goes along.
-    pub(crate) fn take_share_to_send(&self) -> Box<ShardPart> {
-        const KEPT: usize = 8;
-        let mut share = self.take_share();
-        let mut spare = self.spare_shares.borrow_mut();
-        if spare.len() > KEPT {
-            share.others.extend(spare.pop());
-        }
-        share
-    }
-
-    /// Keeps shares, and those within them, for reuse.
-    pub(crate) fn give_back_shares(&self, shares: impl IntoIterator<Item = Box<ShardPart>>) {
-        for mut share in shares {
-            self.give_back_shares(share.others.drain(..));
-            share.clear();
-            self.spare_shares.borrow_mut().push(share);
-        }
     }
 }
 

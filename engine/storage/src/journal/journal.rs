@@ -30,8 +30,6 @@ use std::time::Duration;
 /// New space is filled with zeroes in such steps: overwriting is several times cheaper than a first
 /// write, which must also make the file system's map durable.
 const ZERO_BYTES: u64 = 1024 * 1024;
-/// Segments synced at a time when a file is to be reused.
-const CLEANERS: usize = 16;
 /// What is known durable is written down this long after it became so, if nothing else is written.
 const NOTE_DELAY: Duration = Duration::from_millis(20);
 /// Kept free at the end of a file for the mark that frees the file before it, and for the one that the next is begun.
@@ -42,7 +40,7 @@ const LOG_START_FRAMES_MAX: u64 = 14;
 const ROOM_RETRY: Duration = Duration::from_millis(20);
 const ROOM_TRIES: usize = 100;
 /// After the disk was full, tried again this much later.
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What became of bytes handed over.
 #[derive(Clone, Debug)]
@@ -62,18 +60,18 @@ pub struct Journal {
     file_bytes: u64,
     /// A quarter of a file at most.
     frame_bytes_max: usize,
-    me: Weak<Self>,
-    work: Notify,
+    pub(super) me: Weak<Self>,
+    pub(super) work: Notify,
     runs: Cell<bool>,
     /// So many do not want a snapshot just now.
-    holds: Cell<usize>,
+    pub(super) holds: Cell<usize>,
     files: JournalFiles,
     /// Who handed over, and waits.
     answers: Answers<Journaled>,
-    state: RefCell<JournalState>,
+    pub(super) state: RefCell<JournalState>,
 }
 
-struct JournalState {
+pub(super) struct JournalState {
     start: JournalStart,
     /// What is known of partitions that are not open: it goes into every snapshot.
     carried: BTreeMap<TopicPartition, Vec<Carried>>,
@@ -90,26 +88,26 @@ struct JournalState {
     /// The last frame holds a promise and no frame is behind it: a torn end could not be told from rot.
     unconfirmed: bool,
     last_frame_at: Nanos,
-    current: Option<Current>,
-    retry_at: Nanos,
+    pub(super) current: Option<Current>,
+    pub(super) retry_at: Nanos,
     failed: Option<StorageError>,
     closing: bool,
     /// Logs with bytes in the current file.
-    users: Vec<Weak<dyn Tenant>>,
+    pub(super) users: Vec<Weak<dyn Tenant>>,
     /// The previous file still holds bytes that are in no synced segment.
-    previous_busy: bool,
+    pub(super) previous_busy: bool,
     /// It does not any more, and that is to be written down.
-    previous_cleaned: bool,
+    pub(super) previous_cleaned: bool,
     pool: ChunkPool,
     /// The frame being made: its entries, their bytes, and whom it settles.
-    entries: Vec<Entry>,
-    pieces: Vec<SharedBytes>,
+    pub(super) entries: Vec<Entry>,
+    pub(super) pieces: Vec<SharedBytes>,
     settles: Vec<AnswerId>,
     head: Vec<u8>,
     write: Vec<DiskRange>,
     /// An empty chunk: what new space is filled with.
     zeroes: Option<ChunkWriter>,
-    frames: u64,
+    pub(super) frames: u64,
 }
 
 impl JournalState {
@@ -121,15 +119,15 @@ impl JournalState {
     }
 }
 
-struct Current {
+pub(super) struct Current {
     file: Rc<File>,
-    sequence: u64,
+    pub(super) sequence: u64,
     number: u32,
     previous: u32,
-    position: u64,
+    pub(super) position: u64,
     zeroed: u64,
     /// Up to here it holds only the snapshot, and marks: a file after it would hold as much at once.
-    snapshot_end: u64,
+    pub(super) snapshot_end: u64,
 }
 
 impl Journal {
@@ -286,7 +284,7 @@ impl Journal {
     }
 
     /// A frame of one note on the journal itself.
-    async fn write_mark(&self, kind: EntryKind, start: u32) -> Result<(), StorageError> {
+    pub(super) async fn write_mark(&self, kind: EntryKind, start: u32) -> Result<(), StorageError> {
         assert!(self.state.borrow().entries.is_empty(), "a mark has a frame of its own");
         self.state.borrow_mut().entries.push(Entry::of_journal(kind, start));
         let before = self.state.borrow().current.as_ref().map(|current| current.position);
@@ -347,7 +345,7 @@ impl Journal {
     }
 
     /// Switches to the next file and writes the snapshot into it.
-    async fn begin_file(&self) -> Result<(), StorageError> {
+    pub(super) async fn begin_file(&self) -> Result<(), StorageError> {
         let (sequence, previous) = {
             let state = self.state.borrow();
             match &state.current {
@@ -649,7 +647,7 @@ impl Journal {
         true
     }
 
-    fn outcome_of(&self, error: StorageError) -> Journaled {
+    pub(super) fn outcome_of(&self, error: StorageError) -> Journaled {
         self.fail(&error);
         if error.is_passing() { Journaled::NoRoom } else { Journaled::Failed(error) }
     }
@@ -833,101 +831,6 @@ impl Journal {
         Ok(())
     }
 
-    /// Begins the next file, if nothing before the current one is needed any more.
-    async fn turn_over(&self) -> Result<(), Journaled> {
-        let (entries, pieces, users) = {
-            let mut state = self.state.borrow_mut();
-            let is_full_of_snapshot = state
-                .current
-                .as_ref()
-                .is_some_and(|current| current.position <= current.snapshot_end);
-            if state.previous_busy
-                || clock::now() < state.retry_at
-                || self.holds.get() > 0
-                || is_full_of_snapshot
-            {
-                return Err(Journaled::NoRoom);
-            }
-            assert!(!state.previous_cleaned, "the file before is done with");
-            state.previous_busy = true;
-            // The group waits: the snapshot goes first.
-            let state = &mut *state;
-            let entries = std::mem::take(&mut state.entries);
-            let pieces = std::mem::take(&mut state.pieces);
-            (entries, pieces, std::mem::take(&mut state.users))
-        };
-        let left = self.state.borrow().current.as_ref().map(Current::again);
-        let sequence = left.as_ref().map(|left| left.sequence);
-        let begun = match self.begin_file().await {
-            Ok(()) => self.mark_continued(left).await,
-            failed => failed,
-        };
-        let moved = {
-            let mut state = self.state.borrow_mut();
-            (state.entries, state.pieces) = (entries, pieces);
-            let moved = state.current.as_ref().map(|current| current.sequence) != sequence;
-            if !moved {
-                (state.users, state.previous_busy) = (users.clone(), false);
-            }
-            moved
-        };
-        if moved {
-            // Also after a failure half-way: what the file before this one holds is then freed all the same,
-            // and the rest of the snapshot written first.
-            runtime::spawn(self.me.upgrade().expect("alive while used").clean_previous(users));
-        }
-        begun.map_err(|error| self.outcome_of(error))
-    }
-
-    /// Notes in the file that was left that the next one was begun, before anything counts on that one: if it is
-    /// gone at a start, something is missing.
-    async fn mark_continued(&self, left: Option<Current>) -> Result<(), StorageError> {
-        let Some(left) = left else { return Ok(()) };
-        let next = self.state.borrow_mut().current.replace(left);
-        let frames = self.state.borrow().frames;
-        let written = self.write_mark(EntryKind::Continued, 0).await;
-        let mut state = self.state.borrow_mut();
-        (state.current, state.frames) = (next, frames);
-        written
-    }
-
-    /// Syncs the segments of every log with bytes in the previous file, then frees that file.
-    async fn clean_previous(self: Rc<Self>, users: Vec<Weak<dyn Tenant>>) {
-        let queue = Rc::new(RefCell::new(users));
-        let (running, done) = (Rc::new(Cell::new(0)), Rc::new(Notify::default()));
-        let failed = Rc::new(Cell::new(false));
-        for _ in 0..CLEANERS.min(queue.borrow().len()) {
-            running.set(running.get() + 1);
-            let (queue, running, done, failed) =
-                (Rc::clone(&queue), Rc::clone(&running), Rc::clone(&done), Rc::clone(&failed));
-            runtime::spawn(async move {
-                loop {
-                    let next = queue.borrow_mut().pop();
-                    let Some(log) = next else { break };
-                    while let Some(log) = log.upgrade() {
-                        match log.sync_segments().await {
-                            Ok(()) => break,
-                            Err(error) if error.is_passing() => timer::sleep(RETRY_DELAY).await,
-                            Err(_) => {
-                                failed.set(true);
-                                break;
-                            }
-                        }
-                    }
-                }
-                running.set(running.get() - 1);
-                done.notify();
-            });
-        }
-        done.until(|| (running.get() == 0).then_some(())).await;
-        assert!(self.state.borrow().previous_busy, "only what is busy is cleaned");
-        if failed.get() {
-            return;
-        }
-        self.state.borrow_mut().previous_cleaned = true;
-        self.work.notify();
-    }
-
     /// Stops taking bytes, and writes nothing once this has returned: its logs may go. The next start reads it as after a kill.
     pub async fn stop(&self) {
         self.state.borrow_mut().closing = true;
@@ -957,7 +860,7 @@ impl Journal {
 
 impl Current {
     /// The same place of the same file.
-    fn again(&self) -> Self {
+    pub(super) fn again(&self) -> Self {
         Self { file: Rc::clone(&self.file), ..*self }
     }
 }

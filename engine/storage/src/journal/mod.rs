@@ -11,3 +11,4 @@ pub mod frame;
 pub mod journal;
 pub mod known;
 pub mod replay;
+mod rotation;

@@ -5,24 +5,21 @@
 //! HighWatermark moves its shard reads its part again, and no other does.
 
 use crate::api::authorizer::Authorizer;
+use crate::api::data::fetch_reads::{Reading, defer, read_cached, read_with_disk};
 use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::allowance::Allowance;
 use crate::fetch::fetch_sessions::Part;
 use crate::fetch::parked_fetches::ParkedState;
 use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
-use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::{Entry, ShardPart};
 use crate::network::request::Request;
-use crate::observe::logging::{event, with_remedy};
 use crate::observe::stages::Stage;
-use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::replication::leader_throttle;
-use crate::replication::replica_selector;
 use crate::shard::response::Outcome;
 use crate::shard::shard::{Message, Shard};
 use auth::acl::Operation;
 use metadata::image::MetadataImage;
-use model::{BrokerId, ErrorCode, Offset, TopicPartition};
+use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
@@ -30,38 +27,12 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::Read;
-use wire::fetch::{
-    AbortedTransaction, EpochEnd, FetchHead, FetchPartition, FetchRequest, FetchResult,
-    put_response,
-};
+use wire::fetch::{AbortedTransaction, FetchHead, FetchRequest, FetchResult, put_response};
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
 /// As long as a fetch waits for which there is no memory to wait in: it keeps others from theirs.
 const SHORT_WAIT_MS: i32 = 500;
-/// What a fetch has read from disks may take so much more memory than twice what it may bring.
-const HELD_BEYOND_BYTES: usize = 1024 * 1024;
-
-/// How a share is to be read.
-#[derive(Clone, Copy)]
-struct Reading {
-    token: Token,
-    bytes_max: usize,
-    /// See [`Allowance::is_provisional`].
-    is_provisional: bool,
-    /// Leave the token with partitions that have nothing more.
-    wait: bool,
-    /// It is a request that waits, read once more.
-    again: bool,
-}
-
-impl Reading {
-    /// Lowers the allowance to the memory that the broker has available at the time of the read.
-    fn within_memory(self, shard: &Shard) -> Self {
-        Self { bytes_max: self.bytes_max.min(shard.node.fetch_memory.available()), ..self }
-    }
-}
 
 pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outcome, WireError> {
     let fetch = FetchRequest::read(request.body(), request.version)?;
@@ -292,29 +263,6 @@ impl Round<'_> {
     }
 }
 
-/// An upper bound on the bytes that this shard could return without an allowance.
-fn demand(shard: &Shard, image: &MetadataImage, fetch: &FetchRequest<'_>) -> usize {
-    let has_records = |asked: &FetchPartition<'_>| {
-        let hosted = owned(shard, image, fetch, asked).and_then(|(_, hosted)| hosted);
-        hosted.is_some_and(|hosted| Offset(asked.fetch_offset) < hosted.log.log_end())
-    };
-    let behind = fetch.partitions().filter(has_records);
-    behind.map(|asked| usize::try_from(asked.partition_max_bytes).unwrap_or(0)).sum()
-}
-
-/// Leaves the read to the second round if a provisional allowance is below this shard's demand.
-fn defer(
-    shard: &Shard,
-    image: &MetadataImage,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-    share: &mut ShardPart,
-) -> bool {
-    let demand = reading.is_provisional.then(|| demand(shard, image, fetch));
-    share.demand = demand.filter(|demand| *demand > reading.bytes_max).unwrap_or(0);
-    share.demand > 0
-}
-
 /// Reads the partitions this shard owns for another shard's fetch, and sends the share back.
 pub(crate) fn read_owned(
     shard: &Rc<Shard>,
@@ -377,261 +325,6 @@ pub(crate) async fn refresh_for_ever(shard: Rc<Shard>) {
                 shard.give_back_shares([share]);
                 shard.mailbox.send(to, Message::Moved { token, at });
             }
-        }
-    }
-}
-
-/// Reads owned partitions from memory. Returns false, and keeps nothing of them, if the read needs
-/// the disk or uses up a provisional allowance.
-fn read_cached(
-    shard: &Shard,
-    image: &MetadataImage,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-    share: &mut ShardPart,
-) -> bool {
-    let (entries_before, pieces_before, bytes_before) =
-        (share.entries.len(), share.pieces.len(), share.bytes);
-    let (aborted_before, reading) = (share.aborted.len(), reading.within_memory(shard));
-    for (index, asked) in fetch.partitions().enumerate() {
-        let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
-        let first_piece = share.pieces.len();
-        let Some(hosted) = hosted else {
-            share.push(index as u32, FetchResult::refused(shard.why_absent(id)), first_piece);
-            continue;
-        };
-        let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
-        if result.may_have_records()
-            && let Some(bytes_max) = budget(&asked, reading, share)
-        {
-            let offset = Offset(asked.fetch_offset);
-            match hosted.log.read_cached(offset, bytes_max, below, &mut share.pieces) {
-                Read::Bytes(0) => {}
-                Read::Bytes(bytes)
-                    if !reading.is_provisional || share.bytes + bytes < reading.bytes_max => {}
-                Read::Bytes(_) | Read::Miss => {
-                    share.entries.truncate(entries_before);
-                    share.aborted.truncate(aborted_before);
-                    share.pieces.truncate(pieces_before);
-                    share.bytes = bytes_before;
-                    share.failed = share.entries.iter().any(|e| e.result.error != ErrorCode::None);
-                    return false;
-                }
-            }
-            share.keep_within(first_piece, bytes_max);
-            if fetch.replica_id >= 0 {
-                share.keep_whole(first_piece, bytes_max);
-                share.shorten_gap(first_piece, offset);
-            }
-        }
-        finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
-    }
-    share.hold(&shard.node.fetch_memory, share.bytes);
-    true
-}
-
-/// As `read_cached`, reading from disk what is not in memory.
-async fn read_with_disk(
-    shard: &Shard,
-    image: &MetadataImage,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-    share: &mut ShardPart,
-) {
-    // The memory is reserved first, because other fetches read while this one waits for the disk.
-    let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
-    share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
-    // A few records keep all that was read to find them.
-    let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
-    for (index, asked) in fetch.partitions().enumerate() {
-        let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
-        let first_piece = share.pieces.len();
-        let Some(hosted) = hosted else {
-            share.push(index as u32, FetchResult::refused(shard.why_absent(id)), first_piece);
-            continue;
-        };
-        let (mut result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
-        if result.may_have_records()
-            && let Some(bytes_max) = budget(&asked, reading, share)
-        {
-            let offset = Offset(asked.fetch_offset);
-            if hosted.log.read_cached(offset, bytes_max, below, &mut share.pieces) == Read::Miss
-                && may_hold > 0
-            {
-                let read = hosted.log.read_disk(offset, bytes_max, below, &mut share.pieces).await;
-                let held = share.pieces[first_piece..].iter().map(SharedBytes::held_bytes);
-                may_hold = may_hold.saturating_sub(held.sum());
-                if let Err(error) = read {
-                    hosted.complain(&event!(
-                        "Failed to read the log.",
-                        offset = offset,
-                        error = with_remedy(&error)
-                    ));
-                    result = FetchResult::refused(ErrorCode::KafkaStorageError);
-                }
-            }
-            share.keep_within(first_piece, bytes_max);
-            if fetch.replica_id >= 0 {
-                share.keep_whole(first_piece, bytes_max);
-                share.shorten_gap(first_piece, offset);
-            }
-        }
-        finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
-    }
-    share.hold(memory, share.bytes);
-}
-
-type Hosted = Rc<crate::partitions::hosted_partition::HostedPartition>;
-
-fn owned(
-    shard: &Shard,
-    image: &MetadataImage,
-    fetch: &FetchRequest<'_>,
-    asked: &FetchPartition<'_>,
-) -> Option<(TopicPartition, Option<Hosted>)> {
-    let (_, id) = image.resolve(asked.topic, asked.partition).ok()?;
-    let hosted = || match fetch.may_read_followers() {
-        true => shard.replica(id),
-        false => shard.hosted(id),
-    };
-    (shard.owner_of(id) == shard.id()).then(|| (id, hosted()))
-}
-
-/// Asks the replica: the error, or what may be read below.
-fn begin(
-    shard: &Shard,
-    hosted: &Hosted,
-    asked: &FetchPartition<'_>,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-    share: &mut ShardPart,
-) -> (FetchResult, Offset) {
-    let copied = (fetch.replica_id >= 0).then(|| begin_copy(shard, hosted, asked, fetch, reading));
-    if let Some(Err(error)) = copied {
-        return (FetchResult::refused(error), Offset::ZERO);
-    }
-    let stable = hosted.last_stable_offset();
-    let leader = hosted.leader.borrow();
-    if hosted.log.is_offline() {
-        return (FetchResult::refused(ErrorCode::KafkaStorageError), Offset::ZERO);
-    }
-    let diverging = copied.and_then(Result::ok).flatten();
-    // What is read unasked may be for a request that is gone.
-    share.is_news |= copied.is_some()
-        && !reading.again
-        && hosted.tell_high_watermark(shard, BrokerId(fetch.replica_id));
-    let (from, epoch) = (Offset(asked.fetch_offset), asked.current_leader_epoch);
-    let sure_end = match fetch.isolation_level {
-        READ_COMMITTED => hosted.producers.borrow().sure_end(from, stable),
-        _ => Ok(leader.high_watermark()),
-    };
-    let checked = match diverging {
-        // It does not know what was aborted.
-        None if fetch.isolation_level == READ_COMMITTED && hosted.is_in_doubt() => {
-            Err(ErrorCode::NotLeaderOrFollower)
-        }
-        None if hosted.role() == Role::Follows => {
-            replica_selector::check_follower(shard, hosted, from, epoch)
-        }
-        // The leader hears of it only once the files are gone.
-        None if from < hosted.log.log_start() && leader.check_epoch(epoch).is_ok() => {
-            Err(ErrorCode::OffsetOutOfRange)
-        }
-        None if may_be_newer(shard, hosted, fetch, from) => Err(ErrorCode::NotLeaderOrFollower),
-        None => leader.check_fetch(from, epoch).map_err(partition::FetchError::error_code),
-        Some(_) => Ok(()),
-    };
-    let checked = checked.and(sure_end.map(drop));
-    let is_sent_on = checked.is_ok() && fetch.replica_id < 0 && !fetch.rack_id.is_empty();
-    let result = FetchResult {
-        error: checked.err().unwrap_or(ErrorCode::None),
-        high_watermark: leader.high_watermark().0,
-        last_stable_offset: stable.0,
-        log_start_offset: leader.log_start().0,
-        diverging,
-        preferred_read_replica: is_sent_on
-            .then(|| replica_selector::nearer(shard, hosted, fetch.rack_id, from))
-            .flatten(),
-        records_bytes: 0,
-    };
-    if replica_sessions::is_roll_call(fetch) && replica_sessions::is_idle(asked, &result) {
-        let (broker, session_id) = (BrokerId(fetch.replica_id), fetch.session_id);
-        let follower = IdleFollower { broker, shard: reading.token.shard, session_id };
-        hosted.wait_idle(shard, follower, from);
-    }
-    let below = match copied {
-        // Later: others need the way more.
-        Some(_) if leader_throttle::is_held_back(shard, hosted, from) => from,
-        // All that is never taken back.
-        Some(_) => leader.written(),
-        None => sure_end.unwrap_or(from),
-    };
-    (result, below)
-}
-
-/// Whether another broker may lead by now, and have given a consumer this offset: told that there is none, it would give it up.
-fn may_be_newer(shard: &Shard, hosted: &Hosted, fetch: &FetchRequest<'_>, from: Offset) -> bool {
-    fetch.replica_id < 0
-        && from > hosted.log.log_end()
-        && hosted.has_others()
-        && shard.node.is_cut_off()
-}
-
-/// A follower asks: where its log parts from the one here (KIP-595). Else it counts that it has all before.
-fn begin_copy(
-    shard: &Shard,
-    hosted: &Hosted,
-    asked: &FetchPartition<'_>,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-) -> Result<Option<EpochEnd>, ErrorCode> {
-    let from = Offset(asked.fetch_offset);
-    let known = hosted.leader.borrow().check_epoch(asked.current_leader_epoch);
-    known.map_err(partition::FetchError::error_code)?;
-    if let Some(last) = asked.last_fetched_epoch {
-        let (epoch, end) = hosted.log.end_of_epoch(last);
-        if epoch < last || end < from {
-            return Ok(Some(EpochEnd { epoch: epoch.0, end_offset: end.0 }));
-        }
-    }
-    if from < hosted.log.log_start() || from > hosted.log.log_end() {
-        return Err(ErrorCode::OffsetOutOfRange);
-    }
-    let replica = (BrokerId(fetch.replica_id), fetch.replica_epoch);
-    if !reading.again {
-        // It says nothing new, and who is woken by it may be looked at just now.
-        let has = Offset(asked.log_start_offset)..from;
-        hosted.on_fetched(shard, replica, reading.token.number(), has)?;
-    }
-    Ok(None)
-}
-
-/// Bytes this partition may add; `None` once the response is full.
-fn budget(asked: &FetchPartition<'_>, reading: Reading, share: &ShardPart) -> Option<usize> {
-    let left = reading.bytes_max.saturating_sub(share.bytes);
-    (left > 0 || share.bytes == 0)
-        .then(|| left.min(usize::try_from(asked.partition_max_bytes).unwrap_or(0)))
-}
-
-fn finish(
-    share: &mut ShardPart,
-    hosted: &Hosted,
-    fetch: &FetchRequest<'_>,
-    reading: Reading,
-    index: u32,
-    result: FetchResult,
-    first_piece: usize,
-) {
-    let is_empty = share.pieces.len() == first_piece;
-    share.let_go_of_slabs(&hosted.log, first_piece);
-    share.push(index, result, first_piece);
-    if fetch.isolation_level == READ_COMMITTED && !is_empty {
-        share.tell_aborted(&hosted.producers.borrow());
-    }
-    if reading.wait && result.may_have_records() && (is_empty || fetch.min_bytes > 1) {
-        match fetch.replica_id {
-            0.. => hosted.wait_for_written(reading.token),
-            _ => hosted.wait_for_records(reading.token),
         }
     }
 }

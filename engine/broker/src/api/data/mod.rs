@@ -2,6 +2,7 @@
 
 pub(crate) mod delete_records;
 pub(crate) mod fetch;
+mod fetch_reads;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;
