@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 /// A descriptor that is closed when its last reference is dropped.
 ///
-/// io_uring holds its own reference to the file of a submitted operation. The epoll back end has
-/// only the number, which another thread could reuse for another file after a close. It therefore
-/// keeps a reference to this type until the operation has completed.
+/// A worker thread, of the epoll back end or of io_uring, has only the number, which another thread
+/// could reuse for another file after a close. An operation therefore keeps a reference to this
+/// type until it has completed.
 pub(crate) struct Descriptor {
     fd: OwnedFd,
     /// The device that holds the file. The epoll back end looks it up once.

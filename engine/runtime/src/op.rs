@@ -109,7 +109,7 @@ pub(crate) struct Slot {
     pub(crate) iovecs: Vec<libc::iovec>,
     pub(crate) message: libc::msghdr,
     pub(crate) address: libc::sockaddr_storage,
-    /// On epoll, the reference that keeps the operation's file or socket open.
+    /// The reference that keeps the operation's file open, and on epoll also its socket.
     pub(crate) descriptor: Option<Arc<Descriptor>>,
     /// On epoll, the bytes of a send that the kernel has taken so far.
     pub(crate) sent_bytes: usize,

@@ -2,6 +2,7 @@
 #![allow(unsafe_code)]
 
 use crate::counters::IoCounters;
+use crate::descriptor::Descriptor;
 use crate::file_call::FileCall;
 use crate::io_backend::{RuntimeError, UringDenial};
 use crate::nanos::{Deadline, Nanos};
@@ -20,6 +21,8 @@ const NO_SLOT: u64 = u64::MAX;
 /// The alarm has rung; it could not be set to an earlier time.
 const ALARM: u64 = u64::MAX - 1;
 const ALARM_NOT_MOVED: u64 = u64::MAX - 2;
+/// The tag of a wake-up that failed. The low bits are the descriptor of its target.
+const WAKE_FAILED: u64 = 1 << 32;
 const ENTRIES: u32 = 256;
 
 pub(crate) struct Ring {
@@ -58,7 +61,9 @@ impl Ring {
     }
 
     /// Queues the operation of a slot; it reaches the kernel with the next `enter`.
-    pub(crate) fn push(&mut self, index: u32, slot: &mut Slot) {
+    pub(crate) fn push(&mut self, index: u32, slot: &mut Slot, file: Option<&Arc<Descriptor>>) {
+        // The kernel resolves the descriptor of fsync and fallocate only on its worker thread.
+        slot.descriptor = file.filter(|_| !slot.op.is_on_socket()).cloned();
         self.counters.count(&slot.op);
         let entry = entry_of(slot).user_data(u64::from(index));
         self.push_entry(&entry);
@@ -83,7 +88,8 @@ impl Ring {
     pub(crate) fn wake_ring(&mut self, target: RawFd) {
         let entry = opcode::MsgRingData::new(types::Fd(target), 0, NO_SLOT, None).build();
         // That it was sent is nothing to wake up for.
-        self.push_entry(&entry.user_data(NO_SLOT).flags(squeue::Flags::SKIP_SUCCESS));
+        let failed = WAKE_FAILED | u64::from(target.cast_unsigned());
+        self.push_entry(&entry.user_data(failed).flags(squeue::Flags::SKIP_SUCCESS));
     }
 
     /// Asks for the operation of a slot to be cancelled.
@@ -146,6 +152,7 @@ impl Ring {
 
     /// Moves completions into their slots and collects whom to wake.
     pub(crate) fn reap(&mut self, slots: &mut Slots, wake: &mut Vec<Waker>) {
+        let mut still_asleep = Vec::new();
         for entry in self.ring.completion() {
             debug_assert!(!cqueue::more(entry.flags()), "no multishot operation is used");
             match entry.user_data() {
@@ -153,6 +160,12 @@ impl Ring {
                 ALARM => self.alarm = None,
                 // It is about to ring; should it not be, the next wait tries again.
                 ALARM_NOT_MOVED => self.alarm = self.alarm.map(|_| Nanos(u64::MAX)),
+                // The target's doorbell is already reset, so no other sender would wake it.
+                failed @ WAKE_FAILED.. => {
+                    if matches!(-entry.result(), libc::ENOMEM | libc::EOVERFLOW | libc::EAGAIN) {
+                        still_asleep.push((failed as u32).cast_signed());
+                    }
+                }
                 index => {
                     let (slot, mut result) = (slots.get(index as u32), entry.result());
                     if result == -libc::ECANCELED {
@@ -163,6 +176,7 @@ impl Ring {
                 }
             }
         }
+        still_asleep.into_iter().for_each(|target| self.wake_ring(target));
     }
 
     /// Cancels what is in flight and waits for it, so that no memory is written after.
@@ -184,7 +198,6 @@ impl Ring {
 /// `ulimit -u` or `pids.max`. That is no disk failure, so this thread performs the operation.
 #[cold]
 fn run_without_worker(slot: &mut Slot) -> Option<i32> {
-    // The file of an orphaned operation may be closed by now.
     let call = (slot.state == SlotState::InFlight).then(|| FileCall::of(slot))??;
     thread::report_shortage();
     // SAFETY: the slot is in flight, and the future that waits for it borrows the open file.
@@ -271,5 +284,46 @@ fn entry_of(slot: &mut Slot) -> squeue::Entry {
                 .build()
         }
         Op::Readable { fd } => opcode::PollAdd::new(types::Fd(*fd), libc::POLLIN as u32).build(),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods)]
+mod tests {
+    use super::*;
+    use std::os::fd::IntoRawFd;
+
+    #[test]
+    fn a_wake_up_that_failed_for_lack_of_memory_is_sent_again() {
+        let (Ok(mut sender), Ok(mut target)) = (Ring::new(), Ring::new()) else { return };
+        for (errno, wake_ups) in [(libc::EBADFD, 0), (libc::ENOMEM, 1)] {
+            // The target posts the completion that the kernel would post for the failure.
+            let failed = WAKE_FAILED | u64::from(target.raw_fd().cast_unsigned());
+            let failure =
+                opcode::MsgRingData::new(types::Fd(sender.raw_fd()), -errno, failed, None);
+            target.push_entry(&failure.build().flags(squeue::Flags::SKIP_SUCCESS));
+            target.enter(false, None).unwrap();
+            sender.enter(true, None).unwrap();
+            sender.reap(&mut Slots::default(), &mut Vec::new());
+            assert_eq!(sender.ring.submission().len(), wake_ups);
+        }
+        sender.enter(false, None).unwrap();
+        target.enter(true, None).unwrap();
+        assert_eq!(target.ring.completion().next().unwrap().user_data(), NO_SLOT);
+    }
+
+    #[test]
+    fn an_abandoned_sync_keeps_its_file_open_until_it_completes() {
+        let Ok(mut ring) = Ring::new() else { return };
+        let fd = std::fs::File::open(std::env::temp_dir()).unwrap().into_raw_fd();
+        // SAFETY: the descriptor is new, so nothing else owns it.
+        let (file, mut slots) = (unsafe { Descriptor::own(fd) }, Slots::default());
+        let index = slots.insert(Op::Sync { fd, data_only: false });
+        ring.push(index, slots.get(index), Some(&file));
+        slots.get(index).state = SlotState::Orphaned;
+        assert_eq!(Arc::strong_count(&file), 2);
+        ring.enter(true, None).unwrap();
+        ring.reap(&mut slots, &mut Vec::new());
+        assert_eq!(Arc::strong_count(&file), 1);
     }
 }

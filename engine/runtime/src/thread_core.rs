@@ -108,7 +108,7 @@ impl Core {
         let mut slots = self.slots.borrow_mut();
         let index = slots.insert(op);
         match &mut *self.backend.borrow_mut() {
-            Backend::Ring(ring) => ring.push(index, slots.get(index)),
+            Backend::Ring(ring) => ring.push(index, slots.get(index), descriptor),
             Backend::Epoll(epoll) => epoll.push(index, slots.get(index), descriptor),
             Backend::Simulated(twin) => twin.push(index, slots.get(index)),
         }
