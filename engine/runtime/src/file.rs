@@ -29,9 +29,25 @@ pub struct File {
     descriptor: Option<Arc<Descriptor>>,
 }
 
+/// Clears O_DIRECT, and returns true, if the file needs more alignment than `BLOCK_BYTES`, as on a
+/// device with 16 KiB sectors. Such a file opens, but every transfer would fail with EINVAL.
+fn fall_back_if_unaligned(fd: RawFd) -> bool {
+    // SAFETY: plain C structure; all zeroes is valid, and is what an older kernel leaves.
+    let mut stat: libc::statx = unsafe { std::mem::zeroed() };
+    let (path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
+    // SAFETY: the descriptor is open, the path is terminated, and `stat` is a valid place.
+    unsafe { libc::statx(fd, path, flags, libc::STATX_DIOALIGN, &raw mut stat) };
+    if stat.stx_dio_offset_align.max(stat.stx_dio_mem_align) as usize <= BLOCK_BYTES {
+        return false;
+    }
+    // SAFETY: the descriptor is open, and both calls take only numbers.
+    unsafe { libc::fcntl(fd, libc::F_SETFL, libc::fcntl(fd, libc::F_GETFL) & !libc::O_DIRECT) == 0 }
+}
+
 impl File {
     /// Takes ownership of a descriptor that open(2) has just returned.
     fn opened(fd: RawFd, direct: bool) -> Self {
+        let direct = direct && !fall_back_if_unaligned(fd);
         // SAFETY: the descriptor is new, so nothing else owns it.
         let descriptor = Some(unsafe { Descriptor::own(fd) });
         Self { fd, direct, simulated: false, descriptor }
@@ -41,7 +57,7 @@ impl File {
         submit_on(self.descriptor.as_ref(), op)
     }
 
-    /// Opens `path`. Falls back to the page cache where O_DIRECT is refused.
+    /// Opens `path`. Falls back to the page cache where O_DIRECT is refused or needs larger blocks.
     ///
     /// # Errors
     /// As open(2).
