@@ -14,9 +14,10 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A huge page, if the system gives one, from which chunks are cut.
+/// Huge pages, if the system gives them, from which chunks are cut.
 struct Extent {
     start: NonNull<u8>,
+    layout: Layout,
     /// A part of it went back to the system.
     is_broken: AtomicBool,
 }
@@ -27,25 +28,22 @@ unsafe impl Send for Extent {}
 unsafe impl Sync for Extent {}
 
 impl Extent {
-    const LAYOUT: Layout = match Layout::from_size_align(HUGE_PAGE_BYTES, HUGE_PAGE_BYTES) {
-        Ok(layout) => layout,
-        Err(_) => unreachable!(),
-    };
-
-    fn new() -> Self {
+    fn new(bytes: usize) -> Self {
+        assert!(bytes > 0 && bytes.is_multiple_of(HUGE_PAGE_BYTES), "whole huge pages");
+        let layout = Layout::from_size_align(bytes, HUGE_PAGE_BYTES).expect("far below isize::MAX");
         // SAFETY: the layout has a size above zero.
-        let start = unsafe { alloc(Self::LAYOUT) };
-        let Some(start) = NonNull::new(start) else { handle_alloc_error(Self::LAYOUT) };
+        let start = unsafe { alloc(layout) };
+        let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
         // SAFETY: the range is ours and whole pages. A refusal only means small pages.
-        unsafe { libc::madvise(start.as_ptr().cast(), HUGE_PAGE_BYTES, libc::MADV_HUGEPAGE) };
-        Self { start, is_broken: AtomicBool::new(false) }
+        unsafe { libc::madvise(start.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE) };
+        Self { start, layout, is_broken: AtomicBool::new(false) }
     }
 }
 
 impl Drop for Extent {
     fn drop(&mut self) {
         // SAFETY: allocated in `new` with the same layout; no chunk of it is left.
-        unsafe { dealloc(self.start.as_ptr(), Self::LAYOUT) };
+        unsafe { dealloc(self.start.as_ptr(), self.layout) };
     }
 }
 
@@ -145,7 +143,7 @@ impl Drop for Chunk {
                 if !keeps.is_broken.swap(true, Ordering::Relaxed) {
                     let (extent, advice) = (keeps.start.as_ptr(), libc::MADV_NOHUGEPAGE);
                     // SAFETY: whole pages of the extent; what is in them stays.
-                    unsafe { libc::madvise(extent.cast(), HUGE_PAGE_BYTES, advice) };
+                    unsafe { libc::madvise(extent.cast(), keeps.layout.size(), advice) };
                 }
                 // SAFETY: whole pages that only this chunk used, and nobody reads them any more.
                 unsafe { libc::madvise(start.cast(), self.capacity, libc::MADV_DONTNEED) };
@@ -457,12 +455,8 @@ impl ChunkPool {
 
     /// As `new` without a limit, but the chunks are cut from memory that outlives the process, while there is room.
     #[must_use]
-    pub fn of_lasting(
-        chunk_bytes: usize,
-        memory: &Arc<LastingMemory>,
-        chunks_ready: usize,
-    ) -> Self {
-        Self::ready(chunk_bytes, usize::MAX, chunks_ready, false, Some(Arc::clone(memory)))
+    pub fn of_lasting(chunk_bytes: usize, memory: &Arc<LastingMemory>) -> Self {
+        Self::ready(chunk_bytes, usize::MAX, 0, false, Some(Arc::clone(memory)))
     }
 
     /// As `new`, but the chunks are cut from huge pages, where the system gives them to those who ask
@@ -510,9 +504,11 @@ impl ChunkPool {
             return Chunk::new(self.chunk_bytes);
         }
         let capacity = self.chunk_bytes.next_multiple_of(ALIGNMENT);
+        // With room for 16 chunks, little of an extent is left over.
+        let extent_bytes = (16 * capacity).next_multiple_of(HUGE_PAGE_BYTES);
         let (extent, at) = match self.extent.take() {
-            Some((extent, at)) if at + capacity <= HUGE_PAGE_BYTES => (extent, at),
-            _ => (Arc::new(Extent::new()), 0),
+            Some((extent, at)) if at + capacity <= extent_bytes => (extent, at),
+            _ => (Arc::new(Extent::new(extent_bytes)), 0),
         };
         // SAFETY: inside the extent.
         let start = unsafe { extent.start.add(at) };

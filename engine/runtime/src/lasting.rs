@@ -7,6 +7,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -25,6 +26,8 @@ pub(crate) const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 pub const LABEL_BYTES: usize = 60;
 /// Chunks are cut in multiples of this; each such unit has a place for a label.
 pub(crate) const UNIT_BYTES: usize = 8 * 1024;
+/// A shard that holds less than this uses no huge page.
+const SMALL_PAGES_BYTES: usize = 1024 * 1024;
 const HEAD_BYTES: usize = 4096;
 const MAGIC: &[u8; 8] = b"WEIRTAIL";
 const VERSION: u32 = 1;
@@ -79,6 +82,8 @@ const FREE: u8 = 0;
 const TAKEN: u8 = 1;
 /// As it is for the next process: this one does not use it again.
 const LEFT: u8 = 2;
+/// Free, and without pages: the file has a hole there.
+const HOLE: u8 = 3;
 
 /// A chunk that a process left.
 pub struct LeftChunk {
@@ -93,7 +98,7 @@ pub struct LeftChunk {
 pub struct LastingMemory {
     map: NonNull<u8>,
     map_bytes: usize,
-    /// Of each unit: whether it is `FREE`, `TAKEN` or `LEFT`.
+    /// Of each unit: whether it is `FREE`, `TAKEN`, `LEFT` or a `HOLE`.
     taken: Vec<AtomicU8>,
     /// Where the chunks begin.
     units_at: usize,
@@ -103,6 +108,7 @@ pub struct LastingMemory {
     file: Option<File>,
     /// In the twin: the next process does not find it.
     is_removed: AtomicBool,
+    is_full: AtomicBool,
 }
 
 // SAFETY: an address, and flags that are atomic; who takes a part of the memory owns that part.
@@ -118,11 +124,11 @@ pub(crate) struct Part {
 }
 
 impl LastingMemory {
-    /// Makes `bytes` of it, all of it there at once, in a file at `path` or (`is_simulated`) in none, for whoever has
-    /// their data at `owner`.
+    /// Creates a sparse file of `bytes` at `path`, or no file if `is_simulated`, for the broker whose
+    /// data is at `owner`. Pages are allocated when a part is taken.
     ///
     /// # Errors
-    /// `path` is on no file system of memory, or that has not so much space; or as open(2).
+    /// `path` is on no file system of memory, or that is full; or as open(2).
     pub(crate) fn create(
         path: PathBuf,
         owner: &Path,
@@ -137,10 +143,11 @@ impl LastingMemory {
         let head = head(owner, units);
         // SAFETY: the head is shorter than the mapping, which nobody else has yet.
         unsafe { std::ptr::copy_nonoverlapping(head.as_ptr(), map.as_ptr(), head.len()) };
-        let taken = (0..units).map(|_| AtomicU8::new(FREE)).collect();
+        let taken = (0..units).map(|_| AtomicU8::new(HOLE)).collect();
         let owner = owner.to_owned();
-        let is_removed = AtomicBool::new(false);
-        let memory = Self { map, map_bytes, taken, units_at, path, owner, file, is_removed };
+        let (is_removed, is_full) = (AtomicBool::new(false), AtomicBool::new(false));
+        let memory =
+            Self { map, map_bytes, taken, units_at, path, owner, file, is_removed, is_full };
         // Whoever finds it finds it locked, and its head whole.
         memory.file.as_ref().map_or(Ok(()), |file| give_name(file, &memory.path))?;
         Ok(Arc::new(memory))
@@ -178,14 +185,75 @@ impl LastingMemory {
     /// A part of `bytes` that nobody has; `None` if there is none.
     pub(crate) fn take(&self, bytes: usize) -> Option<Part> {
         let count = bytes.div_ceil(UNIT_BYTES);
-        let is_free = |unit: usize| self.taken[unit].load(Ordering::Acquire) == FREE;
+        let is_free = |unit: usize| matches!(self.state(unit), FREE | HOLE);
         let mut starts = (0..(self.taken.len() + 1).saturating_sub(count)).step_by(count);
         let unit = starts.find(|start| (*start..start + count).all(is_free))?;
+        let has_hole = (unit..unit + count).any(|unit| self.state(unit) == HOLE);
+        if has_hole && (self.is_full() || self.allocate(unit..unit + count).is_err()) {
+            self.is_full.store(true, Ordering::Relaxed);
+            return None;
+        }
         // Only the one thread that owns the pool takes; others at most give back.
         self.taken[unit..unit + count].iter().for_each(|unit| unit.store(TAKEN, Ordering::Relaxed));
         // SAFETY: inside the mapping, by the number of units.
         let start = unsafe { self.map.add(self.units_at + unit * UNIT_BYTES) };
         Some(Part { start, told: self.told(unit), unit })
+    }
+
+    /// Whether its file system has refused more pages since the last `release_free`.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
+    fn state(&self, unit: usize) -> u8 {
+        self.taken[unit].load(Ordering::Acquire)
+    }
+
+    /// Allocates the pages and labels of these units, because access to a page that a full tmpfs
+    /// cannot supply would kill the process. Beyond the first `SMALL_PAGES_BYTES`, it allocates up
+    /// to the end of a huge page.
+    fn allocate(&self, units: Range<usize>) -> io::Result<()> {
+        let position = |unit: usize| self.units_at + unit * UNIT_BYTES;
+        let is_huge = units.end * UNIT_BYTES > SMALL_PAGES_BYTES;
+        let step = if is_huge { HUGE_PAGE_BYTES } else { ALIGNMENT };
+        let bytes = position(units.start)..position(units.end).next_multiple_of(step);
+        let end = ((bytes.end - self.units_at) / UNIT_BYTES).min(self.taken.len());
+        if let Some(file) = &self.file {
+            allocate_in(
+                file,
+                HEAD_BYTES + units.start * Told::SIZE..HEAD_BYTES + end * Told::SIZE,
+            )?;
+            allocate_in(file, bytes.clone())?;
+            // SAFETY: both ranges are in the mapping, which is aligned to huge pages and ends with
+            // one. Their contents stay, and a refusal only means page faults or small pages.
+            unsafe {
+                let start = self.map.add(bytes.start).as_ptr();
+                libc::madvise(start.cast(), bytes.len(), libc::MADV_POPULATE_WRITE);
+                if is_huge {
+                    let page = self.map.add(bytes.end - HUGE_PAGE_BYTES).as_ptr();
+                    libc::madvise(page.cast(), HUGE_PAGE_BYTES, libc::MADV_COLLAPSE);
+                }
+            }
+        }
+        for state in &self.taken[units.start..end] {
+            let _ = state.compare_exchange(HOLE, FREE, Ordering::Relaxed, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns the pages of all free units to the system. Only the thread that takes parts calls it.
+    pub fn release_free(&self) {
+        self.is_full.store(false, Ordering::Relaxed);
+        let (units, mut start) = (self.taken.len(), 0);
+        while start < units {
+            let end = (start..units).find(|unit| self.state(*unit) != FREE).unwrap_or(units);
+            self.taken[start..end].iter().for_each(|state| state.store(HOLE, Ordering::Relaxed));
+            if let Some(file) = &self.file {
+                let _ = give_units_back(file, units, start, Some(end));
+            }
+            start = end + 1;
+        }
     }
 
     /// Gives back a part that nobody uses any more, unless it was left.
@@ -251,7 +319,7 @@ impl Shape {
     }
 }
 
-/// Maps the file, or fresh memory, in huge pages where the system has some.
+/// Maps the file, or fresh memory, at an address that is aligned for huge pages.
 fn map(file: Option<&File>, bytes: usize) -> io::Result<NonNull<u8>> {
     let reserved = bytes + HUGE_PAGE_BYTES;
     let any = std::ptr::null_mut();
@@ -265,7 +333,7 @@ fn map(file: Option<&File>, bytes: usize) -> io::Result<NonNull<u8>> {
     // SAFETY: there is so much more than is needed.
     let start = unsafe { place.byte_add(before) };
     let (flags, fd) = match file {
-        Some(file) => (libc::MAP_SHARED | libc::MAP_POPULATE, file.as_raw_fd()),
+        Some(file) => (libc::MAP_SHARED, file.as_raw_fd()),
         None => (libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1),
     };
     let protection = libc::PROT_READ | libc::PROT_WRITE;
@@ -282,10 +350,6 @@ fn map(file: Option<&File>, bytes: usize) -> io::Result<NonNull<u8>> {
             libc::munmap(place, before);
         }
         libc::munmap(start.byte_add(bytes), HUGE_PAGE_BYTES - before);
-        if file.is_some() {
-            // Small pages do as well, but cost bulk some CPU.
-            libc::madvise(map, bytes, libc::MADV_COLLAPSE);
-        }
     }
     Ok(NonNull::new(map.cast()).expect("a mapping is not at zero"))
 }
@@ -305,11 +369,16 @@ fn make_file(dir: &Path, bytes: usize) -> io::Result<File> {
     if stat.f_type != libc::TMPFS_MAGIC {
         return Err(io::Error::other("the directory is not on a memory file system (tmpfs)"));
     }
-    let len = libc::off_t::try_from(bytes).map_err(io::Error::other)?;
-    // Taken now: a page that is missing later would end the process.
+    file.set_len(bytes as u64)?;
+    allocate_in(&file, 0..HEAD_BYTES)?;
+    Ok(file)
+}
+
+fn allocate_in(file: &File, bytes: Range<usize>) -> io::Result<()> {
+    let (start, len) = (bytes.start as libc::off_t, bytes.len() as libc::off_t);
     // SAFETY: the descriptor is open.
-    match unsafe { libc::posix_fallocate(file.as_raw_fd(), 0, len) } {
-        0 => Ok(file),
+    match unsafe { libc::posix_fallocate(file.as_raw_fd(), start, len) } {
+        0 => Ok(()),
         errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }

@@ -45,11 +45,11 @@ impl std::fmt::Display for Run {
     }
 }
 
-/// Makes `bytes` of such memory under `dir`, all of it there at once, for whoever has their data at `owner`. Its name tells
+/// Makes up to `bytes` of such memory under `dir`, allocated as it is used, for whoever has their data at `owner`. Its name tells
 /// which `run` of a program has made it.
 ///
 /// # Errors
-/// `dir` is on no file system of memory, or that has not so much space; or as open(2).
+/// `dir` is on no file system of memory, or that is full; or as open(2).
 pub fn make(
     dir: &Path,
     owner: &Path,
@@ -260,17 +260,40 @@ mod tests {
     }
 
     #[test]
+    fn pages_are_allocated_on_demand_and_released_around_the_chunks_in_use() {
+        use std::os::unix::fs::MetadataExt;
+        let dir = directory();
+        let memory = make(dir.path(), dir.path(), None, 64 << 20).unwrap();
+        let kib = || std::fs::metadata(memory.path()).unwrap().blocks() / 2;
+        let mut pool = ChunkPool::of_lasting(128 * 1024, &memory);
+        // A tmpfs may be mounted to use huge pages for everything.
+        let empty = kib();
+        assert!(empty <= 2048, "{empty}");
+        let mut chunks: Vec<_> = (0..64).map(|_| pool.make()).collect();
+        assert!((8192..=12_288).contains(&kib()), "{}", kib());
+        let mut kept = chunks.remove(40);
+        kept.append(b"stays");
+        drop(chunks);
+        memory.release_free();
+        assert!(kib() <= empty + 4096, "{}", kib());
+        assert_eq!(kept.bytes(), b"stays");
+        assert_eq!(pool.make().append(&[7; 100_000]), 100_000);
+    }
+
+    #[test]
     fn what_was_told_is_there_once_its_process_is_gone() {
         let dir = directory();
         let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
-        let mut pool = ChunkPool::of_lasting(128 * 1024, &memory, 8);
-        let mut small = ChunkPool::of_lasting(UNIT_BYTES, &memory, 0);
+        let mut pool = ChunkPool::of_lasting(128 * 1024, &memory);
+        let mut small = ChunkPool::of_lasting(UNIT_BYTES, &memory);
         let mut writer = pool.take_or_grow();
         assert!(writer.lasts());
         writer.append(b"told, not told");
         writer.set_label(&[7; LABEL_BYTES]);
         writer.tell(4);
+        let mut rest: Vec<_> = (0..7).map(|_| pool.make()).collect();
         assert!(!small.make().lasts(), "all of it is in use");
+        pool.retire(rest.remove(0));
         assert!(pool.release_one());
         let kept = (0..3).map(|_| small.make()).collect::<Vec<_>>();
         assert!(kept.iter().all(ChunkWriter::lasts), "what one pool gives back another may have");
@@ -280,7 +303,7 @@ mod tests {
         let owner = dir.path().to_owned();
         let next = std::thread::spawn(move || left(&owner));
         std::thread::sleep(Duration::from_millis(50));
-        drop((kept, writer, pool, small, memory));
+        drop((kept, rest, writer, pool, small, memory));
         let found = next.join().unwrap();
         assert_eq!(found.len(), 1, "its process lets go of it last");
         assert_eq!(found[0].path, path);
@@ -329,7 +352,7 @@ mod tests {
         let dir = directory();
         for (at, bytes) in [(0, &b"x"[..]), (8, &[9; 4]), (16, &[255; 4]), (21, b"?")] {
             let memory = make(dir.path(), dir.path(), None, 1 << 20).unwrap();
-            let mut writer = ChunkPool::of_lasting(UNIT_BYTES, &memory, 1).take_or_grow();
+            let mut writer = ChunkPool::of_lasting(UNIT_BYTES, &memory).take_or_grow();
             writer.append(b"bytes");
             writer.set_label(&[7; LABEL_BYTES]);
             writer.tell(5);

@@ -95,7 +95,8 @@ pub struct LogDir {
     reserve: Arc<Reserve>,
     /// Blocks in which the last bytes of segments go to disk.
     pub(crate) blocks: RefCell<ChunkPool>,
-    /// Memory of large reads: to map it anew costs more than the read.
+    /// Memory of large reads: to map it anew costs more than the read. In huge pages, a direct read
+    /// needs less than half the CPU time to pin it.
     pub(crate) windows: RefCell<ChunkPool>,
     /// How many unused buffers `windows` keeps.
     pub(crate) windows_kept: Cell<usize>,
@@ -136,6 +137,7 @@ impl LogDir {
     pub fn keep_read_buffers(&self, count: usize) {
         assert!(count > 0, "large reads reuse at least one buffer");
         self.windows_kept.set(count);
+        self.windows.replace(ChunkPool::of_huge_pages(WINDOW_BYTES, count, 0));
     }
 
     /// As `new`, with a reserve for what deletes.
@@ -157,7 +159,7 @@ impl LogDir {
             health,
             reserve,
             blocks: RefCell::new(ChunkPool::new(DISK_BLOCK_BYTES, 64, 0)),
-            windows: RefCell::new(ChunkPool::new(WINDOW_BYTES, WINDOWS_KEPT, 0)),
+            windows: RefCell::new(ChunkPool::of_huge_pages(WINDOW_BYTES, WINDOWS_KEPT, 0)),
             windows_kept: Cell::new(WINDOWS_KEPT),
             piece_lists: RefCell::default(),
             shared_lists: RefCell::default(),
@@ -266,6 +268,17 @@ impl LogDir {
     pub fn keep_open(&self, files: usize) {
         assert!(files > 0, "logs write through files");
         self.files.set_max(files);
+        while self.files.held() > files && self.close_oldest() {}
+    }
+
+    /// Closes the files of the log that has kept its files open longest, if there is one.
+    fn close_oldest(&self) -> bool {
+        let Some(oldest) = self.kept_open.borrow_mut().pop_front() else { return false };
+        if let Some(oldest) = oldest.upgrade() {
+            oldest.marks().is_kept_open.set(false);
+            oldest.close_files();
+        }
+        true
     }
 
     /// So many bytes may be written and not synced, or a little more; 128 MiB unless told. A start reads them.
@@ -279,13 +292,7 @@ impl LogDir {
         if !self.files.has_room(1) {
             log.close_files();
         }
-        while !self.files.has_room(1) {
-            let Some(oldest) = self.kept_open.borrow_mut().pop_front() else { break };
-            if let Some(oldest) = oldest.upgrade() {
-                oldest.marks().is_kept_open.set(false);
-                oldest.close_files();
-            }
-        }
+        while !self.files.has_room(1) && self.close_oldest() {}
         self.files.take(1).await
     }
 

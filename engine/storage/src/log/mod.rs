@@ -2,6 +2,7 @@
 //!
 //! In: batches. Out: offsets, bytes, the written and durable positions. Never: other partitions.
 
+pub mod cache_budget;
 pub(crate) mod compact;
 pub(crate) mod flush;
 pub mod index;

@@ -267,7 +267,7 @@ impl Log {
         let skip = (position - from) as usize;
         let bytes = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
         let (home, is_window) = (self.home(), (LARGE_READ_BYTES..=WINDOW_BYTES).contains(&bytes));
-        let kept = is_window.then(|| home.windows.borrow_mut().take_retired()).flatten();
+        let kept = is_window.then(|| home.windows.borrow_mut().take()).flatten();
         let writer = kept.unwrap_or_else(|| {
             ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes })
         });

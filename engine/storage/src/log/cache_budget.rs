@@ -1,0 +1,58 @@
+//! The memory budget that the tail caches of all shards share.
+//!
+//! A cache claims memory as its logs need it, beyond its fair share if the others leave room. It
+//! returns the excess when a cache below its share finds no room, or when the limit falls.
+
+use runtime::clock::{self, Nanos};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+/// For this long after a cache has found no room, the others stay within their shares.
+const CONTENDED_FOR: Duration = Duration::from_secs(5);
+
+/// Invariant: a claim never raises `claimed` above `limit`.
+#[derive(Debug, Default)]
+pub struct CacheBudget {
+    limit: AtomicUsize,
+    claimed: AtomicUsize,
+    contended_until_ns: AtomicU64,
+}
+
+impl CacheBudget {
+    /// Sets the number of bytes that all caches may claim together.
+    pub fn set_limit(&self, bytes: usize) {
+        self.limit.store(bytes, Relaxed);
+    }
+
+    /// The number of bytes that the caches have claimed.
+    #[must_use]
+    pub fn claimed(&self) -> usize {
+        self.claimed.load(Relaxed)
+    }
+
+    /// Claims `bytes` for a cache, if there is room for it.
+    pub(crate) fn claim(&self, bytes: usize, is_within_share: bool) -> bool {
+        assert!(bytes > 0, "a claim is for at least one slab");
+        if !is_within_share && self.is_contended() {
+            return false;
+        }
+        let limit = self.limit.load(Relaxed);
+        let more = |claimed: usize| Some(claimed + bytes).filter(|all| *all <= limit);
+        let is_claimed = self.claimed.fetch_update(Relaxed, Relaxed, more).is_ok();
+        if !is_claimed && is_within_share {
+            self.contended_until_ns.store((clock::now() + CONTENDED_FOR).0, Relaxed);
+        }
+        is_claimed
+    }
+
+    pub(crate) fn release(&self, bytes: usize) {
+        let before = self.claimed.fetch_sub(bytes, Relaxed);
+        assert!(bytes <= before, "a cache releases only what it has claimed");
+    }
+
+    /// Whether caches must return what they hold beyond their shares.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.claimed() > self.limit.load(Relaxed)
+            || clock::now() < Nanos(self.contended_until_ns.load(Relaxed))
+    }
+}
