@@ -14,6 +14,7 @@ use crate::error::{Concern, StorageError};
 use crate::journal::journal::Journal;
 use crate::journal::known::{JOURNAL_FILES, KnownJournal, journal_path};
 use crate::journal::replay::{PartitionNotes, Replay};
+use crate::log::handover::LogHandover;
 use crate::log::left_tails::LeftTails;
 use crate::log::log::Log;
 use crate::log::moving::{Copied, Move};
@@ -147,6 +148,11 @@ enum Sweep {
     RunsAgain,
 }
 
+/// The size of each file of a journal of `bytes`.
+fn journal_file_bytes(bytes: u64) -> u64 {
+    bytes / JOURNAL_FILES / 4096 * 4096
+}
+
 impl LogManager {
     /// A shard's logs in these directories, of whose journals `replays` says how they go on.
     #[must_use]
@@ -157,7 +163,7 @@ impl LogManager {
         config: &LogManagerConfig,
     ) -> Self {
         let home = |(dir, replay): (&SharedDir, &Replay)| {
-            let file_bytes = config.journal_bytes / JOURNAL_FILES / 4096 * 4096;
+            let file_bytes = journal_file_bytes(config.journal_bytes);
             let mut start = replay.start_of(config.shard);
             start.number = config.start;
             let (shard, direct) = (config.shard, config.direct_io);
@@ -425,13 +431,17 @@ impl LogManager {
         made
     }
 
-    async fn begin_anew(
+    /// Durably voids this shard's journal entries for partitions that are about to be created again,
+    /// on this shard or on another.
+    ///
+    /// # Errors
+    /// The disk's, or a journal has no room.
+    pub async fn begin_anew(
         &self,
         ids: impl Iterator<Item = TopicPartition>,
     ) -> Result<(), StorageError> {
         let failure = RefCell::new(None);
         let note = async |id| {
-            assert!(self.made.borrow().contains_key(&id), "what begins anew was made for that");
             // Those of other directories too: a start takes what any of them says, for a directory may be moved by hand.
             for home in self.homes.iter().filter(|home| !home.health().is_offline()) {
                 let Some(journal) = home.journal() else { continue };
@@ -571,6 +581,57 @@ impl LogManager {
         }
         self.sweep();
         moved
+    }
+
+    /// Takes a log out of this shard. `forget_older` must succeed before another shard resumes it;
+    /// this shard may resume it in any case.
+    ///
+    /// # Panics
+    /// Unless `Log::can_be_handed_over`.
+    #[must_use]
+    pub fn hand_over(&self, log: &Rc<Log>) -> LogHandover {
+        assert!(self.opening.get() != Some(log.id()), "a log that is being opened stays");
+        let number = self.number_of(log);
+        self.leave(number);
+        log.hand_over(number)
+    }
+
+    /// Durably voids this shard's journal entries for a log that it has handed over.
+    ///
+    /// # Errors
+    /// The disk's, or the journal has no room.
+    pub async fn forget_older(&self, log: &LogHandover) -> Result<(), StorageError> {
+        let home = &self.homes[log.dir];
+        let Some(journal) = home.journal() else { return Ok(()) };
+        let forgotten = journal.forget_older(log.id).await;
+        forgotten.inspect_err(|error| {
+            if !error.is_passing() {
+                home.health().set_offline(error);
+            }
+        })
+    }
+
+    /// Continues a log that a shard has handed over.
+    #[must_use]
+    pub fn resume(&self, log: LogHandover) -> Rc<Log> {
+        assert!(self.refusal(log.id).is_none(), "an offline partition stays with its shard");
+        self.homed.borrow_mut()[log.dir] += 1;
+        let home = &self.homes[log.dir];
+        log.resume(home)
+    }
+
+    /// Sets the space of this shard's journal in each directory. `shrink_journals` releases space.
+    pub fn resize_journals(&self, bytes: u64) {
+        let journals = self.homes.iter().filter_map(|home| home.journal());
+        journals.for_each(|journal| journal.resize(journal_file_bytes(bytes)));
+    }
+
+    /// Does one step of `Journal::shrink` in each directory that takes writes.
+    pub fn shrink_journals(&self) {
+        let is_usable =
+            |home: &&Rc<LogDir>| !home.health().is_offline() && !home.reserve().is_disk_full();
+        let journals = self.homes.iter().filter(is_usable).filter_map(|home| home.journal());
+        journals.for_each(|journal| journal.shrink());
     }
 
     /// Removes what is left of partitions that are deleted and were refused.

@@ -1,7 +1,8 @@
 //! Opens the files of one journal and gives them their configured size.
 
 use crate::StorageError;
-use crate::journal::known::{JOURNAL_FILES, journal_path};
+use crate::journal::known::{FILE_BYTES_MIN, JOURNAL_FILES, journal_path};
+use model::limits::DISK_BLOCK_BYTES;
 use runtime::file::{File, OpenOptions};
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -11,34 +12,58 @@ use std::rc::Rc;
 pub(crate) struct JournalFiles {
     data_dir: PathBuf,
     shard: usize,
-    file_bytes: u64,
+    wanted_bytes: Cell<u64>,
+    /// The length of each file when it was last opened.
+    lengths: [Cell<u64>; JOURNAL_FILES as usize],
     direct: bool,
     /// How far the space of each file was written before; all of one found at the start.
     pub(crate) zeroed: [Cell<u64>; JOURNAL_FILES as usize],
-    /// A file was shrunk, and its new length is not durable yet.
+    /// A file was resized, and its new length is not durable yet.
     owes_sync: Cell<bool>,
 }
 
 impl JournalFiles {
     pub(crate) fn new(data_dir: &Path, shard: usize, file_bytes: u64, direct: bool) -> Self {
-        assert!(file_bytes > 0, "a journal without space is not created");
-        let zeroed = [const { Cell::new(u64::MAX) }; JOURNAL_FILES as usize];
-        let (data_dir, owes_sync) = (data_dir.to_owned(), Cell::new(false));
-        Self { data_dir, shard, file_bytes, direct, zeroed, owes_sync }
+        let files = Self {
+            data_dir: data_dir.to_owned(),
+            shard,
+            wanted_bytes: Cell::default(),
+            lengths: Default::default(),
+            direct,
+            zeroed: [const { Cell::new(u64::MAX) }; JOURNAL_FILES as usize],
+            owes_sync: Cell::new(false),
+        };
+        files.set_wanted_bytes(file_bytes);
+        files
     }
 
-    /// Opens a file with at least the configured size. Also returns how far it was written before.
-    pub(crate) async fn open(&self, sequence: u64) -> Result<(Rc<File>, u64), StorageError> {
-        self.open_sized(sequence, false).await
+    pub(crate) fn set_wanted_bytes(&self, bytes: u64) {
+        assert!(bytes >= FILE_BYTES_MIN && bytes.is_multiple_of(DISK_BLOCK_BYTES as u64));
+        self.wanted_bytes.set(bytes);
     }
 
-    /// As `open`, for a file whose frames are no longer needed. If an earlier start made it larger,
-    /// it shrinks, so that the journal reaches its new size as its files rotate.
+    pub(crate) fn wanted_bytes(&self) -> u64 {
+        self.wanted_bytes.get()
+    }
+
+    pub(crate) fn largest_bytes(&self) -> u64 {
+        self.lengths.iter().map(Cell::get).fold(0, u64::max)
+    }
+
+    /// Opens a file, and grows it to the wanted size if it is new or there is space.
+    pub(crate) async fn open(&self, sequence: u64) -> Result<Rc<File>, StorageError> {
+        let opened = self.open_sized(sequence, self.wanted_bytes(), false).await;
+        opened.map(|(file, ..)| file)
+    }
+
+    /// Opens a file whose frames are no longer needed, and resizes it to `wanted`. If there is no
+    /// space to grow, it keeps its size. Also returns how far it was written before, and its size.
     pub(crate) async fn open_to_overwrite(
         &self,
         sequence: u64,
-    ) -> Result<(Rc<File>, u64), StorageError> {
-        let (file, zeroed) = self.open_sized(sequence, true).await?;
+        wanted: u64,
+    ) -> Result<(Rc<File>, u64, u64), StorageError> {
+        let (file, zeroed, bytes) = self.open_sized(sequence, wanted, true).await?;
         if self.owes_sync.get() {
             // A frame makes itself durable, but not the length that recovery compares with it.
             let synced = file.sync(false).await;
@@ -46,7 +71,8 @@ impl JournalFiles {
             self.owes_sync.set(false);
         }
         assert!(!self.owes_sync.get(), "frames are written only to a file of durable length");
-        Ok((file, zeroed))
+        assert!(bytes <= wanted, "a file that is overwritten has shrunk");
+        Ok((file, zeroed, bytes))
     }
 
     fn path(&self, sequence: u64) -> PathBuf {
@@ -56,8 +82,9 @@ impl JournalFiles {
     async fn open_sized(
         &self,
         sequence: u64,
+        wanted: u64,
         may_shrink: bool,
-    ) -> Result<(Rc<File>, u64), StorageError> {
+    ) -> Result<(Rc<File>, u64, u64), StorageError> {
         let path = self.path(sequence);
         let failed = |what| {
             let path = &path;
@@ -67,18 +94,28 @@ impl JournalFiles {
         let options = OpenOptions { create: true, write: true, direct: self.direct };
         let file = Rc::new(File::open(&path, options).map_err(failed("open"))?);
         let mut len = file.len().map_err(failed("stat"))?;
-        if may_shrink && len > self.file_bytes {
+        if may_shrink && len > wanted {
             // Old frames record the old length. If any stayed in a shorter file, recovery would
             // report acknowledged records as lost, so the file is emptied durably first.
-            self.owes_sync.set(true);
             len = 0;
             file.truncate(len).await.map_err(failed("truncate"))?;
             file.sync(false).await.map_err(failed("fsync"))?;
         }
-        if len < self.file_bytes {
-            file.allocate(len, self.file_bytes - len).await.map_err(failed("fallocate"))?;
-            zeroed.set(0);
+        if len < wanted {
+            self.owes_sync.set(self.owes_sync.get() || may_shrink);
+            let is_usable = len >= FILE_BYTES_MIN;
+            match file.allocate(len, wanted - len).await.map_err(failed("fallocate")) {
+                Ok(()) => {
+                    zeroed.set(0);
+                    len = wanted;
+                }
+                // Deletions need a working journal most when the disk is full.
+                Err(error) if error.is_full() && is_usable => len -= len % DISK_BLOCK_BYTES as u64,
+                Err(error) => return Err(error),
+            }
         }
-        Ok((file, zeroed.get()))
+        assert!(len >= FILE_BYTES_MIN, "a file in use has at least the minimum size");
+        self.lengths[(sequence % JOURNAL_FILES) as usize].set(len);
+        Ok((file, zeroed.get(), len))
     }
 }

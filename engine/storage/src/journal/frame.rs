@@ -107,6 +107,12 @@ impl Entry {
         Self::note(kind, partition, at)
     }
 
+    /// Whether it voids all earlier entries of its partition in the same journal.
+    #[must_use]
+    pub fn is_reset(&self) -> bool {
+        self.kind == EntryKind::Truncated && self.at == LogPosition::default()
+    }
+
     /// The note that closes the file before this one.
     #[must_use]
     pub fn previous_done() -> Self {

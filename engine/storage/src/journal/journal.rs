@@ -57,15 +57,14 @@ pub(crate) enum Journaled {
 pub struct Journal {
     data_dir: PathBuf,
     shard: usize,
-    file_bytes: u64,
-    /// A quarter of a file at most.
-    frame_bytes_max: usize,
+    /// A quarter of the current file at most.
+    frame_bytes_max: Cell<usize>,
     pub(super) me: Weak<Self>,
     pub(super) work: Notify,
     runs: Cell<bool>,
     /// So many do not want a snapshot just now.
     pub(super) holds: Cell<usize>,
-    files: JournalFiles,
+    pub(super) files: JournalFiles,
     /// Who handed over, and waits.
     answers: Answers<Journaled>,
     pub(super) state: RefCell<JournalState>,
@@ -74,12 +73,12 @@ pub struct Journal {
 pub(super) struct JournalState {
     start: JournalStart,
     /// What is known of partitions that are not open: it goes into every snapshot.
-    carried: BTreeMap<TopicPartition, Vec<Carried>>,
+    pub(super) carried: BTreeMap<TopicPartition, Vec<Carried>>,
     /// A snapshot was not written to its end: it must be before an older file is given up.
     snapshot_owed: bool,
     /// What was begun may take appends.
     is_begun: bool,
-    logs: BTreeMap<TopicPartition, Weak<dyn Tenant>>,
+    pub(super) logs: BTreeMap<TopicPartition, Weak<dyn Tenant>>,
     /// Entries handed over, each with whom it answers, and their bytes in the same order.
     gathered: VecDeque<(Entry, AnswerId)>,
     gathered_pieces: VecDeque<SharedBytes>,
@@ -98,6 +97,8 @@ pub(super) struct JournalState {
     pub(super) previous_busy: bool,
     /// It does not any more, and that is to be written down.
     pub(super) previous_cleaned: bool,
+    /// A file is too large, so the journal rotates without waiting for the current one to fill.
+    pub(super) is_rotation_due: bool,
     pool: ChunkPool,
     /// The frame being made: its entries, their bytes, and whom it settles.
     pub(super) entries: Vec<Entry>,
@@ -112,7 +113,7 @@ pub(super) struct JournalState {
 
 impl JournalState {
     /// A new file would hold less than the current one's snapshot.
-    fn knows_less(&mut self) {
+    pub(super) fn knows_less(&mut self) {
         if let Some(current) = &mut self.current {
             current.snapshot_end = 0;
         }
@@ -126,6 +127,7 @@ pub(super) struct Current {
     previous: u32,
     pub(super) position: u64,
     zeroed: u64,
+    pub(super) file_bytes: u64,
     /// Up to here it holds only the snapshot, and marks: a file after it would hold as much at once.
     pub(super) snapshot_end: u64,
 }
@@ -143,12 +145,10 @@ impl Journal {
         direct: bool,
         start: JournalStart,
     ) -> Rc<Self> {
-        assert!(file_bytes >= 64 * 1024 && file_bytes.is_multiple_of(DISK_BLOCK_BYTES as u64));
         Rc::new_cyclic(|me| Self {
             data_dir: data_dir.to_owned(),
             shard,
-            file_bytes,
-            frame_bytes_max: (file_bytes as usize / 4).min(FRAME_BYTES_MAX),
+            frame_bytes_max: Cell::new(0),
             me: Weak::clone(me),
             work: Notify::default(),
             runs: Cell::new(false),
@@ -173,7 +173,8 @@ impl Journal {
                 users: Vec::new(),
                 previous_busy: false,
                 previous_cleaned: false,
-                pool: ChunkPool::new((file_bytes as usize / 4).min(FRAME_BYTES_MAX), 2, 0),
+                is_rotation_due: false,
+                pool: ChunkPool::new(FRAME_BYTES_MAX, 2, 0),
                 entries: Vec::new(),
                 pieces: Vec::new(),
                 settles: Vec::new(),
@@ -264,6 +265,8 @@ impl Journal {
         let committed =
             if is_begun { self.write_mark(EntryKind::PreviousDone, number).await } else { Ok(()) };
         self.state.borrow_mut().is_begun = is_begun && committed.is_ok();
+        // An idle shard keeps no buffer of zeroes.
+        self.state.borrow_mut().zeroes = None;
         if let Err(error) = &committed {
             self.give_up_begun();
             self.fail(error);
@@ -305,7 +308,7 @@ impl Journal {
         fs::create_dir_all(&dir).map_err(|error| StorageError::of(&dir, "mkdir", &error))?;
         let sequence = self.state.borrow().start.sequence;
         for file in (0..JOURNAL_FILES).rev() {
-            let (file, _) = self.files.open(sequence + file).await?;
+            let file = self.files.open(sequence + file).await?;
             // A frame makes itself durable, not how long the file is, which a start holds against it. A stop may
             // have come between making it and this.
             let synced = file.sync(false).await;
@@ -353,10 +356,20 @@ impl Journal {
                 None => (state.start.sequence, 0),
             }
         };
-        let (file, zeroed) = self.files.open_to_overwrite(sequence).await?;
+        let (file, zeroed, file_bytes) =
+            self.files.open_to_overwrite(sequence, self.next_file_bytes()).await?;
+        self.frame_bytes_max.set((file_bytes as usize / 4).min(FRAME_BYTES_MAX));
         let (position, snapshot_end) = (0, 0);
-        let current =
-            Current { file, sequence, number: 0, previous, position, zeroed, snapshot_end };
+        let current = Current {
+            file,
+            sequence,
+            number: 0,
+            previous,
+            position,
+            zeroed,
+            file_bytes,
+            snapshot_end,
+        };
         {
             let mut state = self.state.borrow_mut();
             assert!(state.entries.is_empty() && state.pieces.is_empty(), "the snapshot goes first");
@@ -387,14 +400,14 @@ impl Journal {
         let mut rest = snapshot;
         while !rest.is_empty() {
             let mut data = 0;
-            let position = {
+            let has_room = {
                 let mut state = self.state.borrow_mut();
                 // Half of what a frame can hold: small ones are written sooner.
                 while let Some(next) = rest.front() {
                     let len = next.entry.len as usize;
                     let count = state.entries.len() + 1;
-                    let fits = frame_bytes(count, data + len) <= self.frame_bytes_max
-                        && count <= (self.frame_bytes_max / ENTRY_BYTES / 2).max(1);
+                    let fits = frame_bytes(count, data + len) <= self.frame_bytes_max.get()
+                        && count <= (self.frame_bytes_max.get() / ENTRY_BYTES / 2).max(1);
                     if !fits && count > 1 {
                         break;
                     }
@@ -404,11 +417,11 @@ impl Journal {
                     state.pieces.extend(bytes);
                 }
                 let current = state.current.as_ref().expect("begun");
-                current.position + frame_bytes(state.entries.len(), data) as u64
+                current.has_room(frame_bytes(state.entries.len(), data))
             };
             // An entry that a larger journal of an earlier start has left may not fit into a frame of this one.
-            let too_large = frame_bytes(1, data) > self.frame_bytes_max;
-            if too_large || position > self.file_bytes - self.reserved_bytes() {
+            let too_large = frame_bytes(1, data) > self.frame_bytes_max.get();
+            if too_large || !has_room {
                 // Once what is refused is served again there is less to keep.
                 let path = journal_path(&self.data_dir, self.shard, 0);
                 return Err(StorageError::Full { path });
@@ -424,14 +437,6 @@ impl Journal {
         Ok(())
     }
 
-    /// Kept free of records at the end of each file.
-    fn reserved_bytes(&self) -> u64 {
-        let blocks = self.file_bytes / DISK_BLOCK_BYTES as u64;
-        let kept = MARK_BYTES + LOG_START_FRAMES_MAX.min(blocks / 8) * DISK_BLOCK_BYTES as u64;
-        assert!(kept < self.file_bytes, "a file takes more than its marks");
-        kept
-    }
-
     /// Hands over an entry with its bytes; resolves once they are durable, or cannot be.
     pub(crate) async fn append(&self, entry: Entry, pieces: &mut Vec<SharedBytes>) -> Journaled {
         let place = {
@@ -439,7 +444,7 @@ impl Journal {
             if let Some(error) = &state.failed {
                 return Journaled::Failed(error.clone());
             }
-            let too_large = frame_bytes(2, entry.len as usize) > self.frame_bytes_max;
+            let too_large = frame_bytes(2, entry.len as usize) > self.frame_bytes_max.get();
             if state.closing || too_large || !state.is_begun {
                 pieces.clear();
                 return Journaled::NoRoom;
@@ -516,7 +521,7 @@ impl Journal {
                     && state.is_begun
                     && !state.noted.is_empty();
                 let wakes = notes || state.previous_cleaned || !state.gathered.is_empty();
-                (wakes || state.closing).then_some(())
+                (wakes || state.is_rotation_due || state.closing).then_some(())
             });
             let due = timer::before(lazy, work).await.is_none();
             let (gathered, closing) = {
@@ -532,7 +537,16 @@ impl Journal {
                 self.work.notify();
                 return;
             }
+            if std::mem::take(&mut self.state.borrow_mut().is_rotation_due) && self.may_rotate() {
+                // A failure is recorded, and the next frame reports it.
+                let _ = self.turn_over().await;
+            }
         }
+    }
+
+    fn may_rotate(&self) -> bool {
+        let state = self.state.borrow();
+        state.is_begun && !state.closing && state.failed.is_none() && !state.snapshot_owed
     }
 
     /// Writes one frame of what has gathered, and settles it.
@@ -590,10 +604,7 @@ impl Journal {
     /// Whether the frame being made, of `data` bytes beside its table, fits into the file.
     fn has_room(&self, data: usize) -> bool {
         let state = self.state.borrow();
-        let bytes = frame_bytes(state.entries.len(), data) as u64;
-        let current = state.current.as_ref().expect("begun");
-        assert!(current.position <= self.file_bytes, "frames lie within the file");
-        current.position + bytes <= self.file_bytes - self.reserved_bytes()
+        state.current.as_ref().expect("begun").has_room(frame_bytes(state.entries.len(), data))
     }
 
     /// Writes down that the file before this one is not needed any more.
@@ -614,8 +625,8 @@ impl Journal {
             |index: usize| matches!(kinds[index], EntryKind::LogStart | EntryKind::Truncated);
         let kept = (0..state.settles.len()).filter(|index| keeps(*index)).count();
         let bytes = frame_bytes(2 * kept, 0) as u64;
-        let position = state.current.as_ref().expect("begun").position;
-        if kept == 0 || position + bytes > self.file_bytes - MARK_BYTES {
+        let Current { position, file_bytes, .. } = *state.current.as_ref().expect("begun");
+        if kept == 0 || position + bytes > file_bytes - MARK_BYTES {
             return false;
         }
         let (mut entries, mut settles) = (Vec::new(), Vec::new());
@@ -659,7 +670,9 @@ impl Journal {
         let mut data = 0;
         while let Some((entry, _)) = state.gathered.front() {
             let len = entry.len as usize;
-            if frame_bytes(state.entries.len() + 1, data + len) > self.frame_bytes_max {
+            // The first entry may have been accepted for a larger file.
+            let bytes = frame_bytes(state.entries.len() + 1, data + len);
+            if bytes > self.frame_bytes_max.get() && !state.entries.is_empty() {
                 break;
             }
             let (entry, id) = state.gathered.pop_front().expect("looked at above");
@@ -675,7 +688,7 @@ impl Journal {
         }
         assert_eq!(state.entries.len(), state.settles.len(), "each entry is somebody's");
         let used = HEAD_BYTES + state.entries.len() * ENTRY_BYTES + data;
-        let room = self.frame_bytes_max.saturating_sub(used) / ENTRY_BYTES;
+        let room = self.frame_bytes_max.get().saturating_sub(used) / ENTRY_BYTES;
         for noted in state.noted.drain(..room.min(state.noted.len())) {
             let Some(log) = noted.upgrade() else { continue };
             log.marks().noted.set(false);
@@ -725,10 +738,10 @@ impl Journal {
             let state = self.state.borrow();
             let current = state.current.as_ref().expect("begun");
             let bytes = frame_bytes(state.entries.len(), data) as u64;
+            assert!(current.position + bytes <= current.file_bytes, "a frame fits its file");
             (Rc::clone(&current.file), current.position, bytes)
         };
         assert!(position.is_multiple_of(DISK_BLOCK_BYTES as u64), "frames begin at blocks");
-        assert!(position + bytes <= self.file_bytes, "a frame fits its file");
         self.zero_ahead(&file, position + bytes).await?;
         let (writer, crc) = self.make_frame(bytes);
         let mut pieces = std::mem::take(&mut self.state.borrow_mut().write);
@@ -785,7 +798,7 @@ impl Journal {
             sequence: current.sequence,
             number: current.number,
             previous: current.previous,
-            file_bytes: self.file_bytes,
+            file_bytes: current.file_bytes,
         };
         let crc = encode_head(id, &state.entries, &mut state.head);
         let mut writer = state.pool.take_or_grow();
@@ -800,12 +813,13 @@ impl Journal {
     }
 
     async fn zero_ahead(&self, file: &File, end: u64) -> Result<(), StorageError> {
-        let zeroed = self.state.borrow().current.as_ref().expect("begun").zeroed;
+        let Current { zeroed, file_bytes, .. } =
+            *self.state.borrow().current.as_ref().expect("begun");
         if end <= zeroed {
             return Ok(());
         }
-        let target = end.next_multiple_of(ZERO_BYTES).min(self.file_bytes).max(end);
-        assert!(target <= self.file_bytes, "no file grows");
+        let target = end.next_multiple_of(ZERO_BYTES).min(file_bytes).max(end);
+        assert!(target <= file_bytes, "no file grows");
         let (mut pieces, mut at) = (std::mem::take(&mut self.state.borrow_mut().write), zeroed);
         let mut written = Ok(());
         while at < target && written.is_ok() {
@@ -859,6 +873,14 @@ impl Journal {
 }
 
 impl Current {
+    /// Whether a frame of `bytes` fits before the blocks that are reserved at the end of the file.
+    fn has_room(&self, bytes: usize) -> bool {
+        let blocks = self.file_bytes / DISK_BLOCK_BYTES as u64;
+        let reserved = MARK_BYTES + LOG_START_FRAMES_MAX.min(blocks / 8) * DISK_BLOCK_BYTES as u64;
+        assert!(reserved < self.file_bytes, "a file takes more than its marks");
+        self.position + bytes as u64 <= self.file_bytes - reserved
+    }
+
     /// The same place of the same file.
     pub(super) fn again(&self) -> Self {
         Self { file: Rc::clone(&self.file), ..*self }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 /// Files that take turns: the current one, the one before it that may still be needed, and one to
 /// begin anew in after a start, while both of those still count.
 pub const JOURNAL_FILES: u64 = 3;
+/// The smallest size of a journal file.
+pub const FILE_BYTES_MIN: u64 = 64 * 1024;
 /// A log with more than this to make durable writes its segment instead.
 pub const BULK_BYTES: u32 = 64 * 1024;
 

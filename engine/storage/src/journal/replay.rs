@@ -101,10 +101,8 @@ impl PartitionNotes {
             },
             EntryKind::Synced => self.on_synced(entry.at),
             EntryKind::Truncating => self.on_truncating(entry.at),
-            // Cut where any log begins: whatever was known before is of another one, that went.
-            EntryKind::Truncated if entry.at == LogPosition::default() => {
-                *self = Self { synced: Some(entry.at), ..Self::default() };
-            }
+            // `replay_shard` has skipped what it voids.
+            EntryKind::Truncated if entry.is_reset() => self.on_synced(entry.at),
             EntryKind::Truncated => {
                 self.on_truncating(entry.at);
                 self.cut = None;
@@ -501,6 +499,21 @@ fn rot(path: &Path, position: usize) -> StorageError {
     }
 }
 
+/// The file, frame position and entry of each partition's last reset. A reset voids the earlier
+/// entries of its own journal only, because the partition may live on in another shard's journal.
+fn last_resets(files: &[FoundFile]) -> BTreeMap<TopicPartition, (usize, usize, usize)> {
+    let mut resets = BTreeMap::new();
+    for (number, (_, scan, _)) in files.iter().enumerate() {
+        for (at, frame) in &scan.frames {
+            let entries = frame.entries.iter().map(|(entry, _)| entry).enumerate();
+            for (index, entry) in entries.filter(|(_, entry)| entry.is_reset()) {
+                resets.insert(entry.partition, (number, *at, index));
+            }
+        }
+    }
+    resets
+}
+
 async fn replay_shard(
     files: &[FoundFile],
     partitions: &mut BTreeMap<TopicPartition, PartitionNotes>,
@@ -522,7 +535,7 @@ async fn replay_shard(
             lost.get_or_insert(rot(&pair[0].0, pair[0].1.end));
         }
     }
-    let mut seen = Vec::new();
+    let (mut seen, resets) = (Vec::new(), last_resets(used));
     for (number, file @ (path, scan, kept)) in used.iter().enumerate() {
         let bytes = bytes_of(file).await?;
         assert!(!scan.frames.is_empty(), "files without frames were left out");
@@ -547,6 +560,9 @@ async fn replay_shard(
                     continue;
                 }
                 seen.push(entry.partition);
+                if resets.get(&entry.partition).is_some_and(|reset| (number, *at, index) < *reset) {
+                    continue;
+                }
                 let notes = partitions.entry(entry.partition).or_default();
                 let bytes = whole(index)
                     .then(|| frame_bytes.slice(*data..*data + entry.len as usize))

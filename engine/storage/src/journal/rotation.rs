@@ -2,8 +2,9 @@
 
 use crate::StorageError;
 use crate::directory::tenant::Tenant;
-use crate::journal::frame::EntryKind;
+use crate::journal::frame::{ENTRY_BYTES, EntryKind};
 use crate::journal::journal::{Current, Journal, Journaled, RETRY_DELAY};
+use model::limits::DISK_BLOCK_BYTES;
 use runtime::notify::Notify;
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
@@ -13,6 +14,38 @@ use std::rc::{Rc, Weak};
 const CLEANERS: usize = 16;
 
 impl Journal {
+    /// Sets the size that each file gets when it is next overwritten.
+    ///
+    /// # Panics
+    /// As `new`.
+    pub fn resize(&self, file_bytes: u64) {
+        self.files.set_wanted_bytes(file_bytes);
+    }
+
+    /// Starts one rotation if any file is too large. Repeated calls shrink an idle journal, too.
+    pub fn shrink(&self) {
+        if self.files.largest_bytes() > self.files.wanted_bytes()
+            && self.files.largest_bytes() > self.next_file_bytes()
+        {
+            let mut state = self.state.borrow_mut();
+            state.knows_less();
+            state.is_rotation_due = true;
+            self.work.notify();
+        }
+    }
+
+    /// The size of the next file. A running journal does not shrink below four times its snapshot.
+    pub(super) fn next_file_bytes(&self) -> u64 {
+        let state = self.state.borrow();
+        let carried = state.carried.values().flatten();
+        let carried: usize = carried.map(|one| ENTRY_BYTES + one.entry.len as usize).sum();
+        let snapshot = carried + 2 * ENTRY_BYTES * state.logs.len();
+        let needed = (4 * snapshot).next_multiple_of(DISK_BLOCK_BYTES) as u64;
+        let current = state.current.as_ref().map_or(0, |current| current.file_bytes);
+        assert!(current.is_multiple_of(DISK_BLOCK_BYTES as u64), "files consist of whole blocks");
+        self.files.wanted_bytes().max(needed.min(current))
+    }
+
     /// Begins the next file, if nothing before the current one is needed any more.
     pub(super) async fn turn_over(&self) -> Result<(), Journaled> {
         let (entries, pieces, users) = {

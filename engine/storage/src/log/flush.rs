@@ -373,12 +373,17 @@ impl Log {
     /// As `flush`, but nothing is dropped.
     pub(crate) async fn sync_segments(&self) -> Result<(), StorageError> {
         let wanted = self.state.borrow().on_disk().offset;
+        self.sync_segments_to(wanted).await
+    }
+
+    /// As `sync_segments`, for the records below `wanted`, which may be only in memory.
+    pub(super) async fn sync_segments_to(&self, wanted: Offset) -> Result<(), StorageError> {
         loop {
             self.begin_flush().await;
             // It may have been cut meanwhile.
             let reached = {
                 let state = self.state.borrow();
-                state.synced.offset >= wanted.min(state.on_disk().offset)
+                state.synced.offset >= wanted.min(state.log_end)
             };
             if reached || self.is_deleted() {
                 return self.end_flush(Ok(()));
@@ -731,7 +736,7 @@ impl Log {
 }
 
 impl LogState {
-    fn lags_nothing(&self) -> bool {
+    pub(super) fn lags_nothing(&self) -> bool {
         assert!(self.written.segment < self.segments.len(), "what is written is in a segment");
         self.synced.offset >= self.journaled.offset
             && self.written.segment + 1 == self.segments.len()

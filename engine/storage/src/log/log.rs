@@ -77,6 +77,8 @@ pub struct Log {
     holds_slabs: Cell<bool>,
     /// Up to where it was compacted, once known.
     pub(super) cleaned_to: Cell<Option<Offset>>,
+    /// The log start offset that was last stored beside the segments for a handover.
+    pub(super) stored_start: Cell<Offset>,
     /// Its partition is deleted: whatever still works on it may fail, and that concerns nobody.
     deleted: Cell<bool>,
     /// It is being compacted, or so many are about to cut its end: one excludes the other.
@@ -228,6 +230,7 @@ impl Log {
             writes_behind: Cell::new(false),
             holds_slabs: Cell::new(false),
             cleaned_to: Cell::new(None),
+            stored_start: Cell::new(Offset::ZERO),
             deleted: Cell::new(false),
             compacting: Cell::new(false),
             cuts: Cell::new(0),

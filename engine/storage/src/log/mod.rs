@@ -5,6 +5,7 @@
 pub mod cache_budget;
 pub(crate) mod compact;
 pub(crate) mod flush;
+pub mod handover;
 pub mod index;
 pub(crate) mod key_map;
 pub mod leader_epochs;
