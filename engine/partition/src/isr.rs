@@ -126,6 +126,12 @@ impl Replica {
 }
 
 impl InSyncReplicas {
+    /// Whether a proposed change of the ISR is still undecided.
+    #[must_use]
+    pub fn has_proposal(&self) -> bool {
+        self.proposed.is_some()
+    }
+
     /// A leadership that begins where the log ends now. `registered` says in which epoch a broker may be in sync.
     #[must_use]
     pub fn new(

@@ -53,7 +53,7 @@ impl FetchError {
 /// (`on_others`).
 ///
 /// Invariant: `log_start <= high_watermark <= log_end` and `durable <= written <= log_end`.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Leader {
     epoch: LeaderEpoch,
     log_start: Offset,

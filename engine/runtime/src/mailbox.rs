@@ -1,8 +1,9 @@
-//! Bounded queues between the shards of a process: one per ordered pair, batched per loop turn.
+//! Bounded queues between the shards of a process: one per receiver, batched per loop turn.
 //!
 //! A sender asks `has_room` before it takes on work; a full queue is back-pressure, never growth.
 //! Answers may exceed the queue, because each was admitted as a request before: they wait with
-//! their sender and are bounded by the requests in flight.
+//! their sender and are bounded by the requests in flight. Unless a queue is full, the cost of a
+//! turn does not depend on the number of shards.
 
 use crate::doorbell::Doorbell;
 use crate::epoll::WakeEvent;
@@ -16,28 +17,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 
-/// The number of messages that the queue between two of `shards` shards holds. The queues to one
-/// shard hold 4,096 together, so that their memory grows linearly up to 128 shards.
-#[must_use]
-pub fn queue_capacity(shards: usize) -> usize {
-    (4096 / shards.max(1)).clamp(32, 1024)
-}
+/// The number of messages that the queue of one shard holds.
+pub const QUEUE_CAPACITY: usize = 2048;
 
-struct Door {
+struct Door<M> {
     /// Its shard waits for its ring.
     bell: Doorbell,
     /// The descriptor of its ring; in the twin the number of its thread.
     number: AtomicU64,
     /// What wakes its shard on the epoll back end. All shards of a mesh use the same back end.
     event: OnceLock<Arc<WakeEvent>>,
+    /// The receiver normally allocates it, so that it is on the receiver's NUMA node.
+    queue: OnceLock<ArrayQueue<M>>,
+    /// Which senders sleep until the queue has room, and whether any does.
+    sender_waits: Vec<Doorbell>,
+    any_sender_waits: Doorbell,
+}
+
+impl<M> Door<M> {
+    fn queue(&self) -> &ArrayQueue<M> {
+        self.queue.get_or_init(|| ArrayQueue::new(QUEUE_CAPACITY))
+    }
 }
 
 struct Mesh<M> {
-    doors: Vec<Door>,
-    /// `queues[to][from]`.
-    queues: Vec<Vec<ArrayQueue<M>>>,
-    /// `sender_waits[to][from]`: `from` sleeps until that queue has room.
-    sender_waits: Vec<Vec<Doorbell>>,
+    doors: Vec<Door<M>>,
 }
 
 /// One shard's place in the mesh, before its thread runs.
@@ -49,15 +53,15 @@ pub struct MeshSeat<M> {
 /// Makes the mesh of `shards` shards.
 #[must_use]
 pub fn mesh<M: Send + 'static>(shards: usize) -> Vec<MeshSeat<M>> {
-    let door = || Door { bell: Doorbell::new(), number: AtomicU64::new(0), event: OnceLock::new() };
-    let capacity = queue_capacity(shards);
-    let mesh = Arc::new(Mesh {
-        doors: (0..shards).map(|_| door()).collect(),
-        queues: (0..shards)
-            .map(|_| (0..shards).map(|_| ArrayQueue::new(capacity)).collect())
-            .collect(),
-        sender_waits: (0..shards).map(|_| (0..shards).map(|_| Doorbell::new()).collect()).collect(),
-    });
+    let door = |_| Door {
+        bell: Doorbell::new(),
+        number: AtomicU64::new(0),
+        event: OnceLock::new(),
+        queue: OnceLock::new(),
+        sender_waits: (0..shards).map(|_| Doorbell::new()).collect(),
+        any_sender_waits: Doorbell::new(),
+    };
+    let mesh = Arc::new(Mesh { doors: (0..shards).map(door).collect() });
     (0..shards).map(|shard| MeshSeat { mesh: Arc::clone(&mesh), shard }).collect()
 }
 
@@ -68,8 +72,8 @@ pub struct Mailbox<M> {
     spilled: RefCell<Vec<VecDeque<M>>>,
     receiver: RefCell<Option<Waker>>,
     room: crate::notify::Notify,
-    /// Whose queue `receive` looks at first.
-    next_from: Cell<usize>,
+    /// The number of messages in `spilled`.
+    spilled_count: Cell<usize>,
 }
 
 impl<M: Send + 'static> MeshSeat<M> {
@@ -77,12 +81,13 @@ impl<M: Send + 'static> MeshSeat<M> {
     #[must_use]
     pub fn sit(self) -> Rc<Mailbox<M>> {
         let shards = self.mesh.doors.len();
+        self.mesh.doors[self.shard].queue();
         let mailbox = Rc::new(Mailbox {
             shard: self.shard,
             spilled: RefCell::new((0..shards).map(|_| VecDeque::new()).collect()),
             receiver: RefCell::new(None),
             room: crate::notify::Notify::default(),
-            next_from: Cell::new(0),
+            spilled_count: Cell::new(0),
             mesh: self.mesh,
         });
         with_core(|core| {
@@ -114,14 +119,10 @@ impl<M: Send + 'static> Mailbox<M> {
         self.mesh.doors.len()
     }
 
-    /// Whether one more message can go to every other shard now.
+    /// Whether every message that this shard has sent is in its receiver's queue.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        let spilled = self.spilled.borrow();
-        (0..self.shards()).all(|to| {
-            let queue = &self.mesh.queues[to][self.shard];
-            spilled[to].is_empty() && queue.len() < queue.capacity()
-        })
+        self.spilled_count.get() == 0
     }
 
     /// Waits until `has_room`.
@@ -134,10 +135,13 @@ impl<M: Send + 'static> Mailbox<M> {
     pub fn send(&self, to: usize, message: M) {
         assert_ne!(to, self.shard, "a shard does not write to itself");
         let mut spilled = self.spilled.borrow_mut();
-        if !spilled[to].is_empty() {
+        let sent = match spilled[to].is_empty() {
+            true => self.mesh.doors[to].queue().push(message),
+            false => Err(message),
+        };
+        if let Err(message) = sent {
             spilled[to].push_back(message);
-        } else if let Err(message) = self.mesh.queues[to][self.shard].push(message) {
-            spilled[to].push_back(message);
+            self.spilled_count.set(self.spilled_count.get() + 1);
         }
         self.wake(to);
     }
@@ -159,52 +163,51 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 
     fn is_empty(&self) -> bool {
-        self.mesh.queues[self.shard].iter().all(ArrayQueue::is_empty)
+        self.mesh.doors[self.shard].queue().is_empty()
     }
 
-    /// The next message, from whichever shard; every shard has its turn.
+    /// The next message. The messages of one sender arrive in the order in which it sent them.
     pub async fn receive(&self) -> M {
         poll_fn(|cx| {
-            let shards = self.shards();
-            for step in 0..shards {
-                let from = (self.next_from.get() + step) % shards;
-                if let Some(message) = self.mesh.queues[self.shard][from].pop() {
-                    self.next_from.set((from + 1) % shards);
-                    // There is room now.
-                    if self.mesh.sender_waits[self.shard][from].ring() {
-                        self.wake(from);
-                    }
-                    return Poll::Ready(message);
-                }
+            let door = &self.mesh.doors[self.shard];
+            let Some(message) = door.queue().pop() else {
+                *self.receiver.borrow_mut() = Some(cx.waker().clone());
+                return Poll::Pending;
+            };
+            // There is room now.
+            if door.any_sender_waits.ring() {
+                let senders = (0..self.shards()).filter(|from| door.sender_waits[*from].ring());
+                senders.for_each(|from| self.wake(from));
             }
-            *self.receiver.borrow_mut() = Some(cx.waker().clone());
-            Poll::Pending
+            Poll::Ready(message)
         })
         .await
+    }
+
+    fn send_spilled(&self) {
+        for (to, spilled) in self.spilled.borrow_mut().iter_mut().enumerate() {
+            let before = spilled.len();
+            while let Some(message) = spilled.pop_front() {
+                if let Err(message) = self.mesh.doors[to].queue().push(message) {
+                    spilled.push_front(message);
+                    break;
+                }
+            }
+            if spilled.len() < before {
+                self.spilled_count.set(self.spilled_count.get() - (before - spilled.len()));
+                self.wake(to);
+            }
+        }
+        if self.has_room() {
+            self.room.notify();
+        }
     }
 }
 
 impl<M: Send + 'static> MeshEnd for Mailbox<M> {
     fn deliver(&self) {
-        let mut sent = false;
-        for to in 0..self.shards() {
-            let mut spilled = self.spilled.borrow_mut();
-            let mut sent_here = false;
-            while let Some(message) = spilled[to].pop_front() {
-                if let Err(message) = self.mesh.queues[to][self.shard].push(message) {
-                    spilled[to].push_front(message);
-                    break;
-                }
-                sent_here = true;
-            }
-            drop(spilled);
-            if sent_here {
-                self.wake(to);
-                sent = true;
-            }
-        }
-        if self.room.has_waiters() && (sent || self.has_room()) {
-            self.room.notify();
+        if !self.has_room() {
+            self.send_spilled();
         }
         if !self.is_empty()
             && let Some(waker) = self.receiver.borrow_mut().take()
@@ -216,19 +219,15 @@ impl<M: Send + 'static> MeshEnd for Mailbox<M> {
     fn park(&self) -> bool {
         let door = &self.mesh.doors[self.shard];
         door.bell.announce(true);
-        let wants_room = self.room.has_waiters();
         let spilled = self.spilled.borrow();
-        for (to, queue) in spilled.iter().enumerate().filter(|(to, _)| *to != self.shard) {
-            let waits = wants_room || !queue.is_empty();
-            self.mesh.sender_waits[to][self.shard].announce(waits);
+        let receivers = if self.has_room() { &[][..] } else { &self.mesh.doors };
+        let full = receivers.iter().zip(&*spilled).filter(|(_, waiting)| !waiting.is_empty());
+        for (receiver, _) in full.clone() {
+            receiver.sender_waits[self.shard].announce(true);
+            receiver.any_sender_waits.announce(true);
         }
         Doorbell::look_again();
-        let can_send = spilled.iter().enumerate().any(|(to, waiting)| {
-            let queue = &self.mesh.queues[to][self.shard];
-            !waiting.is_empty() && queue.len() < queue.capacity()
-        });
-        drop(spilled);
-        if self.is_empty() && !can_send && !(wants_room && self.has_room()) {
+        if self.is_empty() && full.clone().all(|(receiver, _)| receiver.queue().is_full()) {
             return true;
         }
         door.bell.announce(false);
@@ -238,5 +237,28 @@ impl<M: Send + 'static> MeshEnd for Mailbox<M> {
     fn unpark(&self) {
         self.mesh.doors[self.shard].bell.announce(false);
         self.deliver();
+    }
+}
+
+/// Buffers that travel in messages and that any shard can reuse, so that they do not accumulate on
+/// the shards that receive more than they send.
+pub struct Spares<T>(ArrayQueue<T>);
+
+impl<T: Default> Spares<T> {
+    /// A pool that keeps at most `capacity` buffers.
+    #[must_use]
+    pub fn new(capacity: usize) -> Self {
+        Self(ArrayQueue::new(capacity))
+    }
+
+    /// A spare buffer, or a new one.
+    #[must_use]
+    pub fn take(&self) -> T {
+        self.0.pop().unwrap_or_default()
+    }
+
+    /// Keeps an empty buffer for reuse, unless the pool is full.
+    pub fn give_back(&self, buffer: T) {
+        let _ = self.0.push(buffer);
     }
 }

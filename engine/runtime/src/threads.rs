@@ -19,8 +19,8 @@ enum Kind {
     Simulated(Rc<Shared>, CoreId),
 }
 
-/// What a reserved thread is given: the CPU to pin it to, and a function that makes its future.
-type Work = (Option<usize>, Box<dyn FnOnce() -> Body + Send>);
+/// What a reserved thread is given: a function that makes its future.
+type Work = Box<dyn FnOnce() -> Body + Send>;
 
 /// A thread that has its runtime and waits for its work.
 struct Reserved {
@@ -30,18 +30,17 @@ struct Reserved {
 }
 
 impl Reserved {
-    fn start(name: &str, backend: IoBackend) -> Result<Self, RuntimeError> {
+    fn start(name: &str, cpu: Option<usize>, backend: IoBackend) -> Result<Self, RuntimeError> {
         let ((work, given), (report, reported)) = (channel::<Work>(), channel());
         let run = move || match Runtime::new(backend.into()) {
             Ok(runtime) => {
                 let _ = report.send(Ok(()));
-                let Ok((cpu, make)) = given.recv() else { return };
-                cpu.into_iter().for_each(thread::pin_current);
+                let Ok(make) = given.recv() else { return };
                 runtime.block_on(make()).expect("only the twin stops");
             }
             Err(error) => drop(report.send(Err(error))),
         };
-        let thread = thread::spawn(name, None, run);
+        let thread = thread::spawn(name, cpu, run);
         let thread = thread.map_err(|error| RuntimeError::Thread(name.to_owned(), error))?;
         reported.recv().expect("the thread reports before it ends")?;
         Ok(Self { name: name.to_owned(), work, thread })
@@ -59,13 +58,16 @@ impl Threads {
     /// Creates the calling thread's runtime and one thread for each name. If one of them gets no
     /// ring and the process's choice is `Auto`, all of them use epoll.
     ///
+    /// A thread with a CPU is pinned before it allocates anything, so that the kernel places its
+    /// ring and its memory on the NUMA node of that CPU.
+    ///
     /// # Errors
     /// A thread or a runtime could not be created.
-    pub fn reserve(names: &[String]) -> Result<(Runtime, Self), RuntimeError> {
+    pub fn reserve(names: &[(String, Option<usize>)]) -> Result<(Runtime, Self), RuntimeError> {
         let runtime = Runtime::new(Io::Host)?;
         let mut threads = Self::default();
-        for name in names {
-            match Reserved::start(name, io_backend::selected()) {
+        for (name, cpu) in names {
+            match Reserved::start(name, *cpu, io_backend::selected()) {
                 Ok(reserved) => threads.0.push(reserved),
                 Err(error) if io_backend::fall_back(&error) => {
                     drop((runtime, threads));
@@ -84,7 +86,6 @@ impl Threads {
     pub fn start<F: Future<Output = ()> + 'static>(
         &mut self,
         name: &str,
-        cpu: Option<usize>,
         make: impl FnOnce() -> F + Send + 'static,
     ) -> Result<RunningThread, RuntimeError> {
         let make = Box::new(move || -> Body { Box::pin(make()) });
@@ -92,9 +93,9 @@ impl Threads {
         let Some(place) = place else {
             let reserved = match self.0.iter().position(|reserved| reserved.name == name) {
                 Some(at) => self.0.swap_remove(at),
-                None => Reserved::start(name, io_backend::selected())?,
+                None => Reserved::start(name, None, io_backend::selected())?,
             };
-            assert!(reserved.work.send((cpu, make)).is_ok(), "a reserved thread waits for work");
+            assert!(reserved.work.send(make).is_ok(), "a reserved thread waits for work");
             return Ok(RunningThread(Kind::Real(reserved.thread)));
         };
         let core = place.shared.next_core();

@@ -230,7 +230,7 @@ fn threads_of_a_machine_wake_each_other() {
     world.start(server, move || async move {
         let mut seats = mailbox::mesh::<u64>(2);
         let (second, first) = (seats.pop().unwrap(), seats.pop().unwrap());
-        let echo = threads::Threads::default().start("echo", None, move || async move {
+        let echo = threads::Threads::default().start("echo", move || async move {
             let mailbox = second.sit();
             for _ in 0..MESSAGES {
                 let message = mailbox.receive().await;

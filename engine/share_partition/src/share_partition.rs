@@ -5,10 +5,10 @@ use crate::acknowledgement::{AcknowledgeType, AcknowledgedRecords};
 use crate::kept_state::{DeliveryState, KeptState, StateBatch};
 use model::Offset;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// A member of the group.
-pub type MemberId = Rc<str>;
+pub type MemberId = Arc<str>;
 
 /// What holds for the group (`share.*`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -245,7 +245,7 @@ impl SharePartition {
     ) -> Vec<AcquiredRecords> {
         let mut acquired: Vec<AcquiredRecords> = Vec::new();
         let mut left = wanted.records_max;
-        let lock = State::Acquired { by: Rc::clone(member), until_ms: now_ms + limits.lock_ms };
+        let lock = State::Acquired { by: Arc::clone(member), until_ms: now_ms + limits.lock_ms };
         for batch in found {
             let mut at = batch.first.max(self.start);
             if left <= 0 || at > batch.last {

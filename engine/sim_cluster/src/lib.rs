@@ -10,12 +10,14 @@
 #![forbid(unsafe_code)]
 
 mod clients;
+mod load;
 mod models;
 mod protocol;
 mod scenarios;
 mod shape;
 mod shared;
 
+pub use load::alternating;
 pub use scenarios::replicated::{run_quorum, run_replicated};
 pub use scenarios::world::run;
 pub use shape::USUAL_SEEDS;

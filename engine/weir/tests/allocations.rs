@@ -36,7 +36,9 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         ("log.dirs", dir.path().to_str().unwrap()),
         ("listeners", "127.0.0.1:0"),
         ("weir.shards", "2"),
-        ("weir.tail.cache.bytes", "16777216"),
+        ("weir.shards.active.min", "2"),
+        // The cache grows on demand, so the cold phase must fill it.
+        ("weir.tail.cache.bytes", "4194304"),
     ];
     let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let config = broker::config::Config::from_pairs(pairs).unwrap();

@@ -66,6 +66,7 @@ fn measured(load: &str, shards: usize) -> Result<String, String> {
     let status = Command::new(program("loadgen"))
         .args(load.split_whitespace())
         .args(COMMON.split_whitespace())
+        .args(["--broker-config", &format!("weir.shards.active.min={shards}")])
         .args(["--broker-config", &format!("weir.shards={shards}"), "--output"])
         .arg(&output)
         .stdout(Stdio::null())

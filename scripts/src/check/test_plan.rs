@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 /// Modules of the `process` binary that the gate also runs on the epoll back end.
-const ON_EPOLL: [&str; 9] = [
+const ON_EPOLL: [&str; 10] = [
     "answers",
     "cluster",
     "fetch",
     "groups",
     "power_cut",
     "records",
+    "scaling",
     "share_groups",
     "storage",
     "transactions",

@@ -16,6 +16,7 @@ use crate::replication::log_dir_mover;
 use crate::shard::moves::Stored;
 use crate::shard::node::Node;
 use crate::shard::response::{self, Outcome};
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::share_sessions::{Change, Member};
 use crate::shard::verification::Verifications;
@@ -151,7 +152,7 @@ impl<'a> Partitions<'a> {
             let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
             body(hosted, Rc::clone(&owner.unpacked)).await
         };
-        self.0.call(self.0.owner_of(id), on_owner).await
+        self.0.call_owner(id, on_owner).await
     }
 
     /// Looks at a partition that is here, also if it only follows.
@@ -166,7 +167,7 @@ impl<'a> Partitions<'a> {
         let on_owner = async move |owner: Rc<Shard>| {
             owner.replica(id).map(|hosted| look(&hosted)).ok_or_else(|| owner.why_absent(id))
         };
-        self.0.call(self.0.owner_of(id), on_owner).await
+        self.0.call_owner(id, on_owner).await
     }
 
     /// Where a partition ends for consumers, whoever leads it.
@@ -196,7 +197,7 @@ impl<'a> Partitions<'a> {
             hosted.check_writable()?;
             hosted.delete_records(offset).await.inspect(|_| hosted.wake_copies(&*owner))
         };
-        self.0.call(self.0.owner_of(id), on_owner).await
+        self.0.call_owner(id, on_owner).await
     }
 
     /// Waits until all that are in sync have deleted what is below `start`: whoever leads next must not serve it again.
@@ -215,11 +216,12 @@ impl<'a> Partitions<'a> {
             }
             Ok(())
         };
-        self.0.call(self.0.owner_of(id), on_owner).await
+        self.0.call_owner(id, on_owner).await
     }
 
     /// What each that this broker speaks for takes on the disks.
     pub(crate) async fn sizes(self) -> Vec<Stored> {
+        let _route = self.0.routes.enter(Traffic::Call).await;
         let mut sizes = Vec::new();
         for to in self.0.node.spoken_for(self.0.id()) {
             sizes.extend(self.0.call(to, |owner| async move { owner.sizes() }).await);
@@ -229,9 +231,7 @@ impl<'a> Partitions<'a> {
 
     /// As `log_dir_mover::want`.
     pub(crate) async fn want_in(self, id: TopicPartition, dir: usize) -> Result<(), ErrorCode> {
-        self.0
-            .call(self.0.owner_of(id), async move |owner| log_dir_mover::want(&owner, id, dir))
-            .await
+        self.0.call_owner(id, async move |owner| log_dir_mover::want(&owner, id, dir)).await
     }
 
     /// Ends a transaction in these partitions, as an operator asks; or the coordinator, if that may be another broker.
@@ -424,7 +424,7 @@ impl Shares<'_> {
             let window = shared.window.borrow();
             Some((window.in_flight(), window.counts()))
         };
-        self.0.call(self.0.owner_of(id), on_owner).await
+        self.0.call_owner(id, on_owner).await
     }
 
     /// Does what a member asks, on the shards that own its partitions.

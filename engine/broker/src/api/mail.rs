@@ -6,6 +6,17 @@ use crate::partitions::hosted_partition::Host;
 use crate::shard::shard::{Message, Shard};
 use std::rc::Rc;
 
+/// A spare list of produce results keeps memory for at most this many.
+const RESULTS_KEPT: usize = 4096;
+
+/// Sends the results of the partitions that this shard appends for other shards.
+pub(crate) async fn send_produce_results(shard: Rc<Shard>) {
+    loop {
+        let (to, results) = shard.produce_results.next().await;
+        shard.mailbox.send(to, Message::Produced(results));
+    }
+}
+
 /// Serves it, for ever.
 pub(crate) async fn serve(shard: Rc<Shard>) {
     for received in 1u64.. {
@@ -20,8 +31,12 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
                 shard.stages().ended(Stage::ShardQueue, sent);
                 produce::append_owned(&shard, frame, image, token, proofs);
             }
-            Message::Produced { token, index, result } => {
-                shard.requests.on_produced(token, index, result);
+            Message::Produced(mut results) => {
+                for (token, index, result) in results.drain(..) {
+                    shard.requests.on_produced(token, index, result);
+                }
+                results.shrink_to(RESULTS_KEPT);
+                shard.node.spare_results.give_back(results);
             }
             Message::Fetch { frame, image, token, share, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);

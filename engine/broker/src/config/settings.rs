@@ -238,14 +238,15 @@ settings! {
      segment.bytes.";
     "log.roll.ms" = "604800000", OfTopics("MS"),
     "Age at which the active log segment is rolled. A topic can override it with segment.ms.";
-    "weir.journal.bytes" = "100663296", Long("BYTES", 0, 1 << 32),
-    "Size of the journal per shard and log directory. The journal makes small writes to many \
-     partitions durable with one fsync, and its size bounds crash recovery. With 0, each \
+    "weir.journal.bytes" = "201326592", Long("BYTES", 0, 1 << 32),
+    "Journal space per log directory, which the shards share. The journal makes small writes to \
+     many partitions durable with one fsync, and its size bounds crash recovery. With 0, each \
      partition fsyncs separately. The default is reduced so that all journals take at most a \
      tenth of a volume and an eighth of the memory limit.";
     "weir.tail.cache.bytes" = "67108864", Long("BYTES", 1 << 20, 1 << 40),
-    "Memory per shard that holds the newest records, allocated at startup. All shards together \
-     take at most a quarter of the memory limit by default, and at most half if this is set.";
+    "Memory for the newest records. The broker has one budget of this much per active shard, \
+     counting at least two shards, and allocates it as records arrive. With all shards active, it \
+     takes at most a quarter of the memory limit by default, and at most half if this is set.";
     "weir.tail.shared" = "auto", Text("auto|none|DIR"),
     "A tmpfs directory in which the tail cache survives a process crash, so that acks=1 need not \
      wait for the disk. The value auto uses /dev/shm except in containers. With none, acks=1 \
@@ -517,14 +518,19 @@ settings! {
 
     ["Threads and I/O"]
     "weir.shards" / "shards" = "0", Int("N", 0, 256),
-    "Number of threads that serve requests. 0 means one per CPU, but no more than the container's \
-     CPU quota and no more than one per 64 MiB of the memory limit.";
+    "Number of threads that can serve requests. 0 means one per CPU, but no more than the \
+     container's CPU quota and no more than one per 64 MiB of the memory limit. From 8 CPUs on, it \
+     leaves one in 16 for interrupts.";
+    "weir.shards.active.min" = "1", Int("N", 1, 256),
+    "Minimum number of shards over which partitions and connections are spread. The broker doubles \
+     the number while a shard is saturated, and halves it when the load falls. A value of at least \
+     weir.shards keeps all shards active.";
     "weir.io" = "auto", Text("auto|uring|epoll"),
     "I/O back end. auto uses io_uring and falls back to epoll where io_uring is denied; \
      durability is the same on both.";
     "weir.pin.threads" = "auto", Text("auto|true|false"),
-    "Whether each shard is pinned to one CPU. auto pins only if there is one shard per allowed \
-     CPU, no lower CPU quota, and, in a container, a cpuset of its own.";
+    "Whether each shard is pinned to one CPU. auto pins only if the shards fill the allowed \
+     CPUs as by default, with no lower CPU quota, and, in a container, a cpuset of its own.";
     "weir.shards.as.brokers" = "false", Flag,
     "Whether a standalone broker advertises each shard as a separate broker, so that requests go \
      directly to the owning core. Shard N uses the listener's port plus N, which must be free and \

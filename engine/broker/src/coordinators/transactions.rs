@@ -6,6 +6,7 @@ use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::observe::logging::{event, warning};
 use crate::partitions::hosted_partition::Writer;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
 use coordinator::{ClientVersion, Ending, Now, TransactionCoordinator, TransactionEffects};
@@ -258,6 +259,7 @@ pub(crate) async fn mark(
     partitions: Vec<TopicPartition>,
     writer: Writer,
 ) -> Vec<Result<(), ErrorCode>> {
+    let _route = shard.routes.enter(Traffic::Call).await;
     let owners = shard.mailbox.shards();
     let theirs = |owner| -> Vec<TopicPartition> {
         partitions.iter().copied().filter(|id| shard.owner_of(*id) == owner).collect()

@@ -1,8 +1,8 @@
 //! Incremental fetch sessions of consumers (KIP-227).
 //!
 //! The broker expands an incremental request into a full one, serves it, and omits unchanged
-//! partitions from the response. A session lives on the shard of its connection, so a client that
-//! reconnects to another shard starts a new session.
+//! partitions from the response. A session lives on the shard of its connection, and moves with it.
+//! A client that reconnects to another shard starts a new session.
 
 use crate::network::slots::{Slot, Slots};
 use model::limits::TOPIC_NAME_BYTES_MAX;
@@ -185,6 +185,9 @@ pub(crate) enum Part {
     Copies(i32),
 }
 
+/// A session that moves to another shard with its connection.
+pub(crate) struct SessionHandover(i32, Session);
+
 /// The consumer fetch sessions of one shard's connections.
 pub(crate) struct FetchSessions {
     shard: usize,
@@ -195,6 +198,18 @@ pub(crate) struct FetchSessions {
 impl FetchSessions {
     pub(crate) fn new(shard: usize, slots: Arc<Slots>) -> Self {
         Self { shard, slots, sessions: RefCell::default() }
+    }
+
+    pub(crate) fn hand_over(&self, id: i32) -> Option<SessionHandover> {
+        self.sessions.borrow_mut().remove(&id).map(|session| SessionHandover(id, session))
+    }
+
+    /// If the ID is in use here, the client is told that its session is unknown or out of date.
+    pub(crate) fn take_over(&self, SessionHandover(id, session): SessionHandover) {
+        let mut sessions = self.sessions.borrow_mut();
+        if held(&sessions) + session.partitions.len() <= PARTITIONS_OF_ALL_MAX {
+            sessions.entry(id).or_insert(session);
+        }
     }
 
     /// Evicts the unused sessions if the broker has no free slot. Every shard does so periodically,

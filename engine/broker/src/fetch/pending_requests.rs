@@ -43,6 +43,10 @@ pub(crate) struct Stale {
     pub(crate) others: bool,
 }
 
+impl Stale {
+    pub(crate) const ALL: Self = Self { own: true, others: true };
+}
+
 impl Token {
     /// Another number for each request of a node, for a long time.
     pub(crate) fn number(self) -> u64 {

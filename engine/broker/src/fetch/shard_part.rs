@@ -12,6 +12,9 @@ use std::sync::Arc;
 use storage::Log;
 use wire::fetch::{AbortedTransaction, FetchResult};
 
+/// A spare part keeps memory for at most this many partitions.
+const ENTRIES_KEPT: usize = 16 * 1024;
+
 /// One shard's results for a fetch. It is boxed, sent between shards and reused.
 #[derive(Default)]
 pub(crate) struct ShardPart {
@@ -52,6 +55,9 @@ impl ShardPart {
         self.others.clear();
         self.order.clear();
         self.cuts.clear();
+        self.entries.shrink_to(ENTRIES_KEPT);
+        self.order.shrink_to(ENTRIES_KEPT);
+        self.cuts.shrink_to(ENTRIES_KEPT);
     }
 
     /// Whether it is to be sent however little it brings.

@@ -238,10 +238,7 @@ impl MetadataListener {
         }
         see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
         let done = place(&self.shard, &image).await;
-        for to in 0..self.shard.mailbox.shards() {
-            let image = Arc::clone(&image);
-            self.shard.call(to, move |shard| async move { shard.obey(image) }).await;
-        }
+        apply_roles(&self.shard, &image).await;
         self.shard.node.cluster.see(&image, self.shard.node.id());
         self.shard.node.throttles.see(&image);
         self.again_at = done.err().map(|why| {
@@ -254,6 +251,17 @@ impl MetadataListener {
         self.member.is_caught_up.set(true);
         self.member.changed.notify();
         Ok(())
+    }
+}
+
+/// Gives every shard the image. The catalog's turn excludes a handover, in which a partition could
+/// miss the image or meet an older one.
+async fn apply_roles(shard: &Rc<Shard>, image: &Arc<MetadataImage>) {
+    let turn = shard.catalogue().turns.take(());
+    turn.come().await;
+    for to in 0..shard.mailbox.shards() {
+        let image = Arc::clone(image);
+        shard.call(to, move |shard| async move { shard.obey(image) }).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Hands a connection over to the shard that owns its work, which saves a hop per request.
 
 use crate::network::connection_limits::ConnectionPermit;
-use crate::network::open_files::ConnectionPlace;
+use crate::network::slots::Slot;
 use runtime::notify::Notify;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -13,10 +13,14 @@ use transport::authenticator::Login;
 pub(crate) enum Wanted {
     /// It does not say.
     Anywhere,
-    /// Where it is, for good.
+    /// Where it is.
     Here,
     /// By this shard.
     At(usize),
+    /// By the active shard that the connection's number selects.
+    Active,
+    /// As `Active`, but a later request may name a better shard.
+    ActiveForNow,
 }
 
 /// The state that moves with a connection, apart from the stream that owns its socket.
@@ -26,10 +30,20 @@ pub(crate) struct ClientConnection {
     pub(crate) login: Login,
     /// What it has sent and no shard has begun; it has moved if there is any.
     pub(crate) unread: Vec<u8>,
+    /// Its number among the broker's producers and consumers, once it has sent such a request.
+    pub(crate) number: Option<usize>,
+    /// The fetch session that its first unread request continues, or 0.
+    pub(crate) fetch_session: i32,
+}
+
+impl ClientConnection {
+    pub(crate) fn new(listener: u16, login: Login) -> Self {
+        Self { listener, login, unread: Vec::new(), number: None, fetch_session: 0 }
+    }
 }
 
 /// The permits that a connection holds against the connection limits, on whichever shard it runs.
-pub(crate) type Places = (Option<(ConnectionPlace, ConnectionPermit)>, Option<ConnectionPermit>);
+pub(crate) type Places = (Option<(Slot, ConnectionPermit)>, Option<ConnectionPermit>);
 
 /// A connection in transit between two shards. It keeps its permits during the move.
 pub(crate) struct Moving {

@@ -1,8 +1,9 @@
-//! A shard's memory for requests, and for unsent responses other than those of fetches.
+//! The broker's memory for requests, and for unsent responses other than those of fetches.
 //!
 //! Beyond the limits, requests stay in their sockets, fetches do not wait for records, and large
 //! responses are delayed.
 
+use crate::network::shared_budget::{HeldBytes, ShardBudget, SharedBudget};
 use crate::observe::logging::warning_of;
 use runtime::budget::{Budget, Held};
 use runtime::clock::{self, Nanos};
@@ -10,6 +11,8 @@ use runtime::timer;
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use wire::ApiKey;
 
@@ -19,49 +22,74 @@ const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// Who waits for memory for so long is told of in the log.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 
-/// Bytes of requests, from when they are read until they are answered. Of one shard.
-pub(crate) struct RequestMemory {
+/// The results for a fetch's partitions take up to this many times the bytes that name them.
+const FETCH_EXPANSION: usize = 10;
+
+/// The budgets for requests, from when they are read until their responses are encoded.
+pub(crate) struct RequestBudgets<B> {
     /// Of requests that are worked off.
-    working: Rc<Budget>,
+    working: B,
+    /// Of large fetches that are worked off. They may wait briefly, and must not delay producers.
+    fetching: B,
     /// Of small ones.
-    small: Rc<Budget>,
+    small: B,
     /// Of those of more than a receive chunk, while they are received.
-    pub(crate) receiving: Rc<Budget>,
+    pub(crate) receiving: B,
     /// Of fetches that wait for records: as long as their clients like.
-    waiting: Rc<Budget>,
+    waiting: B,
+}
+
+/// One shard's access to the broker's request budgets.
+pub(crate) type RequestMemory = RequestBudgets<Rc<ShardBudget>>;
+
+impl RequestBudgets<Arc<SharedBudget>> {
+    pub(crate) fn of_broker(bytes_max: usize, shards: usize) -> Self {
+        let budget = |bytes| SharedBudget::new(bytes, shards);
+        Self {
+            working: budget(bytes_max),
+            fetching: budget(bytes_max / 2),
+            small: budget((bytes_max / 8).max(4 * SMALL_BYTES_MAX)),
+            receiving: budget(bytes_max),
+            waiting: budget(bytes_max),
+        }
+    }
 }
 
 impl RequestMemory {
-    pub(crate) fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(broker: &RequestBudgets<Arc<SharedBudget>>, shard: usize) -> Self {
         Self {
-            working: Budget::new(bytes_max),
-            small: Budget::new((bytes_max / 8).max(4 * SMALL_BYTES_MAX)),
-            receiving: Budget::new(bytes_max),
-            waiting: Budget::new(bytes_max),
+            working: broker.working.for_shard(shard),
+            fetching: broker.fetching.for_shard(shard),
+            small: broker.small.for_shard(shard),
+            receiving: broker.receiving.for_shard(shard),
+            waiting: broker.waiting.for_shard(shard),
         }
     }
 
     /// Waits for the memory of a request of `bytes`.
-    pub(crate) async fn take(&self, key: ApiKey, bytes: usize) -> Held {
-        if key != ApiKey::Produce && bytes <= SMALL_BYTES_MAX {
-            return self.small.take(bytes).await;
+    pub(crate) async fn take(&self, key: ApiKey, bytes: usize) -> HeldBytes {
+        match key {
+            _ if key != ApiKey::Produce && bytes <= SMALL_BYTES_MAX => self.small.take(bytes).await,
+            ApiKey::Fetch | ApiKey::ShareFetch => {
+                Self::take_told(&self.fetching, FETCH_EXPANSION * bytes).await
+            }
+            _ => Self::take_told(&self.working, bytes).await,
         }
-        Self::take_told(&self.working, bytes).await
     }
 
     /// Waits for the memory in which a large request is received.
-    pub(crate) async fn take_to_receive(&self, bytes: usize) -> Held {
+    pub(crate) async fn take_to_receive(&self, bytes: usize) -> HeldBytes {
         Self::take_told(&self.receiving, bytes).await
     }
 
     /// The memory of a fetch while it waits for records, if there is any.
-    pub(crate) fn take_to_wait(&self, bytes: usize) -> Option<Held> {
-        self.waiting.try_take(bytes)
+    pub(crate) fn take_to_wait(&self, bytes: usize) -> Option<HeldBytes> {
+        self.waiting.try_take(FETCH_EXPANSION * bytes)
     }
 
-    async fn take_told(budget: &Rc<Budget>, bytes: usize) -> Held {
-        if budget.has_room(bytes) {
-            return budget.take(bytes).await;
+    async fn take_told(budget: &Rc<ShardBudget>, bytes: usize) -> HeldBytes {
+        if let Some(held) = budget.take_at_once(bytes) {
+            return held;
         }
         let mut taking = pin!(budget.take(bytes));
         if let Some(held) = timer::before(Some(clock::now() + TOLD_AFTER), taking.as_mut()).await {
@@ -72,7 +100,7 @@ impl RequestMemory {
             "A request has waited one second for memory; consider raising \
              queued.max.request.bytes.",
             request_bytes = bytes,
-            shard_used_bytes = budget.held()
+            used_bytes = budget.held()
         );
         taking.await
     }
@@ -84,14 +112,27 @@ const LARGE_LOOKS_EACH: Duration = Duration::from_millis(20);
 /// As often it looks, while others are before it, whether there is room at all.
 const TURN_LOOKS_EACH: Duration = Duration::from_secs(1);
 
-/// The bytes of responses that are encoded and not yet sent. A large response waits for room.
-pub(crate) struct ResponseMemory {
+/// The bytes of responses that are encoded and not yet sent, on all shards.
+pub(crate) struct ResponseBudget {
     bytes_max: usize,
-    held: Cell<usize>,
+    held: AtomicUsize,
+    /// How often a large response has found no room.
+    shortages: AtomicU64,
+}
+
+impl ResponseBudget {
+    pub(crate) fn new(bytes_max: usize) -> Arc<Self> {
+        Arc::new(Self { bytes_max, held: AtomicUsize::new(0), shortages: AtomicU64::new(0) })
+    }
+}
+
+/// One shard's access to the response budget. A large response waits for room.
+pub(crate) struct ResponseMemory {
+    budget: Arc<ResponseBudget>,
     /// Since when there is no room for a large answer.
     short_since: Cell<Option<Nanos>>,
-    /// A large answer had to wait for it since it was last asked.
-    was_short: Cell<bool>,
+    /// The budget's count of shortages when this shard last looked.
+    shortages_seen: Cell<u64>,
     /// Large answers wait for it in the order in which they came: who has taken one and asks for the next is behind
     /// those who have none.
     turns: Rc<Budget>,
@@ -107,19 +148,19 @@ pub(crate) struct HeldResponse {
 }
 
 impl ResponseMemory {
-    pub(crate) fn new(bytes_max: usize) -> Rc<Self> {
+    pub(crate) fn new(budget: Arc<ResponseBudget>) -> Rc<Self> {
         Rc::new(Self {
-            bytes_max,
-            held: Cell::default(),
+            budget,
             short_since: Cell::default(),
-            was_short: Cell::default(),
+            shortages_seen: Cell::default(),
             turns: Budget::new(TURN),
         })
     }
 
     /// Whether a large answer had to wait since this was last asked: clients have left so much unread.
     pub(crate) fn take_was_short(&self) -> bool {
-        self.was_short.replace(false)
+        let shortages = self.budget.shortages.load(Relaxed);
+        self.shortages_seen.replace(shortages) != shortages
     }
 
     /// Whether answers that nobody has taken yet leave no room for a large one, or large ones wait for it.
@@ -128,11 +169,19 @@ impl ResponseMemory {
     }
 
     fn has_room(&self) -> bool {
-        self.held.get() < self.bytes_max
+        self.budget.held.load(Relaxed) < self.budget.bytes_max
+    }
+
+    fn note_shortage(&self) {
+        let has_room = self.has_room();
+        if has_room != self.short_since.get().is_none() {
+            self.short_since.set((!has_room).then(clock::now));
+        }
     }
 
     /// Whether there has been no room for too long since this was asked.
     fn is_short_since(&self, asked_at: Nanos) -> bool {
+        self.note_shortage();
         let since = self.short_since.get();
         since.is_some_and(|since| clock::now() >= since.max(asked_at) + LARGE_WAITS_MAX)
     }
@@ -164,7 +213,7 @@ impl HeldResponse {
         };
         loop {
             while !self.memory.has_room() {
-                self.memory.was_short.set(true);
+                self.memory.budget.shortages.fetch_add(1, Relaxed);
                 if self.memory.is_short_since(asked_at) {
                     return None;
                 }
@@ -180,10 +229,10 @@ impl HeldResponse {
 
     /// Holds so many from now on.
     pub(crate) fn set(&self, bytes: usize) {
-        let held = self.memory.held.get() - self.bytes.replace(bytes) + bytes;
-        self.memory.held.set(held);
-        if self.memory.has_room() != self.memory.short_since.get().is_none() {
-            self.memory.short_since.set((!self.memory.has_room()).then(clock::now));
+        let change = bytes.wrapping_sub(self.bytes.replace(bytes));
+        if change != 0 {
+            self.memory.budget.held.fetch_add(change, Relaxed);
+            self.memory.note_shortage();
         }
     }
 }
@@ -225,7 +274,7 @@ mod tests {
     #[test]
     fn large_answers_that_wait_for_a_place_do_not_give_up_while_there_is_room() {
         in_twin(async {
-            let memory = ResponseMemory::new(1 << 20);
+            let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
@@ -241,7 +290,7 @@ mod tests {
     #[test]
     fn large_answers_that_waited_long_for_a_place_then_wait_for_room() {
         in_twin(async {
-            let memory = ResponseMemory::new(1 << 20);
+            let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let taken = (places.take(1).await, places.take(1).await);
             let got = two_wait(&memory, &places);
@@ -260,7 +309,7 @@ mod tests {
     #[test]
     fn large_answers_give_up_where_there_is_no_room_and_get_it_in_order_where_there_is() {
         in_twin(async {
-            let memory = ResponseMemory::new(1 << 20);
+            let memory = ResponseMemory::new(ResponseBudget::new(1 << 20));
             let places = Budget::new(2);
             let unread = memory.hold();
             unread.set(1 << 20);

@@ -8,4 +8,5 @@ pub(crate) mod handoff;
 pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod request;
+pub(crate) mod shared_budget;
 pub(crate) mod slots;

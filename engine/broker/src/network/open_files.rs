@@ -3,15 +3,15 @@
 //! A log that cannot open its file has a disk that failed; a client that cannot connect waits. So the logs' share
 //! is kept from the connections, however many come.
 
+use crate::network::slots::{Slot, Slots};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// For signals, metrics, the catalog, and what is only open for a moment.
 const RESERVED: usize = 64;
 /// For each shard's ring and mailbox, and for each of its journals and what is open beside the logs.
 const RESERVED_OF_SHARD: usize = 16;
 /// With fewer there is no point in serving.
-const SHARE_MIN: usize = 16;
+pub(crate) const SHARE_MIN: usize = 16;
 /// A broker has some three connections to the active controller, and one more for each of its shards.
 const OF_CONTROLLER_MAX: u64 = 2_000;
 /// Below this a start says that the limit is low.
@@ -19,14 +19,11 @@ pub(crate) const LIMIT_IS_LOW: u64 = 4096;
 
 /// What may be open, and the connections that are.
 pub(crate) struct OpenFiles {
-    /// By the logs of one shard in one directory.
+    /// By the logs of all shards in one directory.
     pub(crate) of_log_dir: usize,
     pub(crate) connections_max: usize,
-    connections: AtomicUsize,
+    connections: Arc<Slots>,
 }
-
-/// One connection's place; given back when dropped.
-pub(crate) struct ConnectionPlace(Arc<OpenFiles>);
 
 /// Connections of a controller in this process, of so many files. Also one that begins alone may get many brokers.
 pub(crate) fn of_controller(limit: u64) -> usize {
@@ -45,32 +42,25 @@ impl OpenFiles {
         log_dirs: usize,
         shards: usize,
         connections_max: usize,
-    ) -> Arc<Self> {
+    ) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let rest = (limit - limit / 2).saturating_sub(reserved(log_dirs, shards));
-        Arc::new(Self {
-            of_log_dir: (limit / 2 / (log_dirs * shards)).max(SHARE_MIN),
-            connections_max: connections_max.min(rest.max(SHARE_MIN)),
-            connections: AtomicUsize::new(0),
-        })
+        let connections_max = connections_max.min(rest.max(SHARE_MIN));
+        Self {
+            of_log_dir: (limit / 2 / log_dirs).max(SHARE_MIN),
+            connections_max,
+            connections: Slots::new(connections_max),
+        }
     }
 
     /// The connections there are.
     pub(crate) fn connections(&self) -> usize {
-        self.connections.load(Ordering::Relaxed)
+        self.connections_max - self.connections.free()
     }
 
     /// A place for one more connection, if there is one.
-    pub(crate) fn connect(self: &Arc<Self>) -> Option<ConnectionPlace> {
-        let more = |open: usize| (open < self.connections_max).then_some(open + 1);
-        let counted = self.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
-        counted.ok().map(|_| ConnectionPlace(Arc::clone(self)))
-    }
-}
-
-impl Drop for ConnectionPlace {
-    fn drop(&mut self) {
-        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    pub(crate) fn connect(&self) -> Option<Slot> {
+        self.connections.take()
     }
 }
 
@@ -82,7 +72,7 @@ mod tests {
     fn logs_and_connections_never_want_more_than_the_limit() {
         for (limit, log_dirs, shards) in [(1024, 1, 2), (20_000, 3, 8), (1 << 20, 1, 1)] {
             let files = OpenFiles::divide(limit, log_dirs, shards, usize::MAX);
-            let wanted = files.of_log_dir * log_dirs * shards + files.connections_max;
+            let wanted = files.of_log_dir * log_dirs + files.connections_max;
             let wanted = wanted + reserved(log_dirs, shards);
             assert!(wanted as u64 <= limit, "{wanted} of {limit}");
             assert!(wanted as u64 > limit * 9 / 10, "{wanted} of {limit}: some are never used");

@@ -1,4 +1,4 @@
-//! A limit on a number of sessions that holds for the whole broker, however the kernel spreads
+//! A limit on a number of sessions or connections that holds for the whole broker, however the kernel spreads
 //! connections over the shards.
 
 use std::sync::Arc;
@@ -24,8 +24,12 @@ impl Slots {
         taken.ok().map(|_| Slot(Arc::clone(self)))
     }
 
+    pub(crate) fn free(&self) -> usize {
+        self.free.load(Relaxed)
+    }
+
     pub(crate) fn are_all_taken(&self) -> bool {
-        self.free.load(Relaxed) == 0
+        self.free() == 0
     }
 }
 

@@ -59,6 +59,25 @@ pub const METRICS: &[Metric] = &[
         labels: "api",
         help: "Requests received, by API.",
     },
+    Metric { name: "weir_shards", kind: "gauge", labels: "", help: "Number of shards." },
+    Metric {
+        name: "weir_shards_active",
+        kind: "gauge",
+        labels: "",
+        help: "Number of shards over which partitions and client connections are spread now.",
+    },
+    Metric {
+        name: "weir_partition_handovers_total",
+        kind: "counter",
+        labels: "",
+        help: "Partitions handed over to another shard because the load changed.",
+    },
+    Metric {
+        name: "weir_handover_pause_seconds_total",
+        kind: "counter",
+        labels: "",
+        help: "Time for which requests were paused to hand partitions over.",
+    },
     Metric {
         name: "weir_shard_hops_total",
         kind: "counter",
@@ -69,7 +88,7 @@ pub const METRICS: &[Metric] = &[
         name: "weir_connections_moved_total",
         kind: "counter",
         labels: "",
-        help: "Connections handed over to the shard that owns their work.",
+        help: "Connections handed over to an active shard, or to the shard that owns their work.",
     },
     Metric {
         name: "weir_fetches_lingered_total",

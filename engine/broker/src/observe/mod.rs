@@ -5,5 +5,6 @@ pub(crate) mod dead_letter_counts;
 pub mod logging;
 pub mod metrics;
 pub(crate) mod request_counts;
+pub(crate) mod scaling_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;

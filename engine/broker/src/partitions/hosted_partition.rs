@@ -11,7 +11,6 @@ use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
 use metadata::effective_config::Flushing;
-use metadata::image::TopicImage;
 use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,
     Retention, TopicPartition,
@@ -84,7 +83,7 @@ pub(crate) struct IdleFollower {
 }
 
 /// Who waits for an append to reach its level.
-struct AckWaiter {
+pub(super) struct AckWaiter {
     end: Offset,
     base: Offset,
     token: Token,
@@ -129,10 +128,10 @@ pub(crate) struct HostedPartition {
     /// Fetches of followers that found nothing more.
     replica_waiters: RefCell<Vec<Token>>,
     idle_followers: RefCell<Vec<IdleFollower>>,
-    written_waiters: RefCell<VecDeque<AckWaiter>>,
-    committed_waiters: RefCell<VecDeque<AckWaiter>>,
+    pub(super) written_waiters: RefCell<VecDeque<AckWaiter>>,
+    pub(super) committed_waiters: RefCell<VecDeque<AckWaiter>>,
     fetch_waiters: RefCell<Vec<Token>>,
-    flushing: Cell<Flushing>,
+    pub(super) flushing: Cell<Flushing>,
     look_again: Cell<bool>,
     /// Someone here waits until the log is durable up to this.
     durable_wanted: Cell<Offset>,
@@ -144,10 +143,10 @@ pub(crate) struct HostedPartition {
     pub(super) failures: Cell<u64>,
     /// When the oldest record that is not synced was appended.
     unsynced_since: Cell<Option<Nanos>>,
-    flusher_runs: Cell<bool>,
+    pub(super) flusher_runs: Cell<bool>,
     /// When the flush task looks again by itself.
     flusher_rests_until: Cell<Nanos>,
-    closing: Cell<bool>,
+    pub(super) closing: Cell<bool>,
     quiet_until: Cell<Nanos>,
     /// After a failure compaction lets the partition be for a while.
     compaction_rests_until: Cell<Nanos>,
@@ -155,17 +154,16 @@ pub(crate) struct HostedPartition {
 
 impl HostedPartition {
     pub(crate) fn new(
-        id: TopicPartition,
+        name: Box<str>,
         leader: Leader,
         log: Rc<Log>,
         producers: ProducerState,
-        topic: &TopicImage,
+        flushing: Flushing,
         role: Role,
-    ) -> Rc<Self> {
-        let flushing = topic.flushing;
-        Rc::new(Self {
-            name: format!("{}-{}", topic.name, id.partition).into(),
-            id,
+    ) -> Self {
+        Self {
+            name,
+            id: log.id(),
             leader: RefCell::new(leader),
             log,
             producers,
@@ -190,7 +188,7 @@ impl HostedPartition {
             closing: Cell::new(false),
             quiet_until: Cell::default(),
             compaction_rests_until: Cell::default(),
-        })
+        }
     }
 
     /// Appends a validated batch, or finds that it is there already. The result comes now

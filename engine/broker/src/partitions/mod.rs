@@ -5,6 +5,7 @@
 //! connections.
 
 pub(crate) mod batch_check;
+pub(crate) mod handover;
 pub(crate) mod hosted_partition;
 pub(crate) mod isr_proposal;
 pub(crate) mod log_walk;

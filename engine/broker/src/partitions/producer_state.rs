@@ -41,6 +41,21 @@ pub(crate) struct ProducerState {
 }
 
 impl ProducerState {
+    /// Takes the whole state, for another shard.
+    pub(crate) fn hand_over(&self) -> Self {
+        assert!(!self.saving.get(), "a task that saves holds the partition");
+        Self {
+            producers: self.producers.take().into(),
+            in_doubt: self.in_doubt.clone(),
+            unsaved_bytes: self.unsaved_bytes.clone(),
+            saved_to: self.saved_to.clone(),
+            saved_changes: self.saved_changes.clone(),
+            due: self.due.take().into(),
+            saving: Cell::new(false),
+            saved: Notify::default(),
+        }
+    }
+
     /// What the snapshot and the log say, after a start. Batches that cannot be read cost what is known of
     /// producers up to them, and readers of committed records are refused there (`Producers::unsure`).
     pub(crate) async fn recover(log: &Log, name: &str) -> Self {

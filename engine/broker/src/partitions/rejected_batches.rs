@@ -29,6 +29,11 @@ struct Refusal {
 pub(crate) struct Refusals(RefCell<Vec<Refusal>>);
 
 impl Refusals {
+    /// Takes all rejections, for another shard.
+    pub(crate) fn hand_over(&self) -> Self {
+        Self(self.0.take().into())
+    }
+
     /// A batch of this producer, or of any, was refused just now or may have been.
     pub(crate) fn note(&self, of: Option<ProducerId>, error: ErrorCode) {
         if !error.is_retriable() {

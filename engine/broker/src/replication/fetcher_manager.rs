@@ -17,7 +17,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
     let view = Rc::new(View::default());
     let mut seen: Option<Arc<MetadataImage>> = None;
     loop {
-        let image = shard.image();
+        let (image, placement) = (shard.image(), shard.routes.version());
         let source = source_of(&shard, &image);
         let leaders: Vec<i32> = source.brokers.keys().copied().collect();
         view.see(&shard, source);
@@ -33,7 +33,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
         let is_new = || {
             let now = shard.image();
             let is_same = seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &now));
-            (!is_same).then_some(())
+            (!is_same || placement != shard.routes.version()).then_some(())
         };
         shard.membership.changed.until(is_new).await;
     }

@@ -15,6 +15,7 @@ use crate::replication::resync;
 use crate::replication::session::{Asked, Changes, Session, Wanted};
 use crate::replication::source::Source;
 use crate::replication::source_view::{self, View};
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use client::{Connection, Settings, end_offsets, start_offsets};
 use model::{
@@ -28,7 +29,7 @@ use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use wire::ApiKey;
@@ -65,7 +66,7 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Fetched records that were appended but are not yet known to be durable.
 struct Taken {
     id: TopicPartition,
-    hosted: Rc<HostedPartition>,
+    hosted: Weak<HostedPartition>,
     end: Offset,
     failures: u64,
     /// Where the source begins. It may not tell that again, and only what is committed here can be deleted.
@@ -78,7 +79,7 @@ impl Taken {
         let (end, failures) = (hosted.log.log_end(), hosted.failures());
         (hosted.log.flushed().durable < end).then(|| {
             hosted.sync_soon(end);
-            Self { id: *id, hosted: Rc::clone(hosted), end, failures, start: Offset::ZERO }
+            Self { id: *id, hosted: Rc::downgrade(hosted), end, failures, start: Offset::ZERO }
         })
     }
 }
@@ -445,8 +446,10 @@ impl ReplicaFetcher {
         if self.has_sessions(version) {
             self.session.on_answer(fetch::read_session_id(body, version).map_err(malformed)?);
         }
-        let by_name = changes.asked.iter().filter(|_| version < BY_ID).map(|asked| &asked.one);
-        let names = by_name.map(|one| (&*one.topic, one.id.topic_id)).collect();
+        let by_name = changes.asked.iter().filter(|_| version < BY_ID);
+        let names = by_name.map(|asked| (&*asked.topic, asked.at.id.topic_id)).collect();
+        let shard = Rc::clone(&self.shard);
+        let _route = shard.routes.enter(Traffic::Fetch).await;
         self.take_all(&got, &names).await
     }
 
@@ -484,8 +487,9 @@ impl ReplicaFetcher {
                 partition: PartitionIndex(part.partition),
             });
             let asked = id.and_then(|id| self.session.asked.get(&id)).cloned();
-            let Some(Asked { one, at, .. }) = asked.as_deref() else { continue };
-            self.session.touched.insert(one.id);
+            let Some(asked @ Asked { at, .. }) = asked.as_deref() else { continue };
+            self.session.touched.insert(at.id);
+            let Some(one) = &asked.wanted() else { continue };
             let is_copy = one.hosted.role() != Role::Leads && !one.hosted.is_closing();
             let now = one.position();
             if !is_copy || !self.follower.is_answer_for(*at, now, self.is_still_led(one)) {
@@ -546,17 +550,19 @@ impl ReplicaFetcher {
         let source = Rc::clone(&self.view.source.borrow());
         let is_replica = self.manner == Manner::Replica;
         let parts =
-            changes.asked.iter().map(Rc::as_ref).map(|Asked { one, from, at }| FetchPartition {
-                topic: match version >= BY_ID {
-                    true => TopicRef::Id(one.id.topic_id),
-                    false => TopicRef::Name(&one.topic),
-                },
-                partition: one.id.partition.0,
-                current_leader_epoch: one.leader_epoch,
-                fetch_offset: from.0,
-                last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
-                log_start_offset: if is_replica { at.start.0 } else { -1 },
-                partition_max_bytes: self.shard.node.config.fetch.replica_partition_bytes_max,
+            changes.asked.iter().map(Rc::as_ref).map(|Asked { topic, from, at, .. }| {
+                FetchPartition {
+                    topic: match version >= BY_ID {
+                        true => TopicRef::Id(at.id.topic_id),
+                        false => TopicRef::Name(topic),
+                    },
+                    partition: at.id.partition.0,
+                    current_leader_epoch: at.leader_epoch,
+                    fetch_offset: from.0,
+                    last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
+                    log_start_offset: if is_replica { at.start.0 } else { -1 },
+                    partition_max_bytes: self.shard.node.config.fetch.replica_partition_bytes_max,
+                }
             });
         let mut out = Vec::new();
         self.connection.begin(&mut out, ApiKey::Fetch, version);
@@ -633,6 +639,8 @@ impl ReplicaFetcher {
     /// Waits for what was taken last: no more than that is ever not durable.
     async fn until_durable(&mut self) {
         for Taken { id, hosted, end, failures, start } in std::mem::take(&mut self.taken) {
+            // A partition that was handed over or truncated was fsynced first.
+            let Some(hosted) = hosted.upgrade() else { continue };
             if hosted.until_durable(end, failures).await.is_err() {
                 // The disk is full or failed: the log tells.
                 self.rest(id);
@@ -703,7 +711,7 @@ impl ReplicaFetcher {
         begin_at(hosted, start).await;
         (end > before).then(|| Taken {
             id: one.id,
-            hosted: Rc::clone(hosted),
+            hosted: Rc::downgrade(hosted),
             end,
             failures,
             start,

@@ -6,7 +6,7 @@ use crate::shard::shard::Shard;
 use model::{LeaderEpoch, Offset, TopicName, TopicPartition};
 use partition::Position;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use wire::fetch::next_session_epoch;
 
 /// A partition that the fetcher replicates.
@@ -50,11 +50,22 @@ impl Wanted {
     }
 }
 
+/// A partition in the leader's session. Its reference is weak, so that the partition can be handed
+/// over to another shard while a fetch waits.
 pub(crate) struct Asked {
-    pub(crate) one: Wanted,
+    pub(crate) topic: TopicName,
+    hosted: Weak<HostedPartition>,
     pub(crate) from: Offset,
     /// The copy as it was then. What comes belongs right there, or nowhere.
     pub(crate) at: Position,
+}
+
+impl Asked {
+    /// The partition, if this shard still has it.
+    pub(crate) fn wanted(&self) -> Option<Wanted> {
+        let (Position { id, leader_epoch, .. }, topic) = (self.at, self.topic.clone());
+        Some(Wanted { id, topic, hosted: self.hosted.upgrade()?, leader_epoch })
+    }
 }
 
 /// The partitions that the next fetch request adds, updates or removes.
@@ -97,8 +108,9 @@ impl Session {
     pub(crate) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
         let at = one.position();
         if self.asked.get(&one.id).is_none_or(|before| (before.from, before.at) != (from, at)) {
-            let asked = Rc::new(Asked { one, from, at });
-            self.asked.insert(asked.one.id, Rc::clone(&asked));
+            let hosted = Rc::downgrade(&one.hosted);
+            let asked = Rc::new(Asked { topic: one.topic, hosted, from, at });
+            self.asked.insert(one.id, Rc::clone(&asked));
             changes.asked.push(asked);
         }
     }

@@ -4,10 +4,9 @@ use crate::api::dispatch::start as start_request;
 use crate::network::connection_limits::{ConnectionPermit, Scope, address_limit};
 use crate::network::handoff::{ClientConnection, Moving, Places};
 use crate::network::memory::HeldResponse;
-use crate::network::open_files::ConnectionPlace;
+use crate::network::slots::Slot;
 use crate::observe::logging::{warning, warning_of};
 use crate::server::connection;
-use crate::server::steering::wanted_by;
 use crate::shard::shard::{Message, Shard};
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
@@ -108,12 +107,16 @@ impl Acceptor {
         places: Places,
     ) {
         let unsent = Rc::clone(&self.peers.borrow()[&number].unsent);
-        let leaves =
-            connection::serve(shard, &stream, visitor, unsent, (wanted_by, start_request)).await;
+        let leaves = connection::serve(shard, &stream, visitor, unsent, start_request).await;
         self.peers.borrow_mut().remove(&number);
         let Some((to, visitor)) = leaves else { return stream.shutdown() };
+        let session = shard.fetch_sessions.hand_over(visitor.fetch_session);
         let moving = Moving { stream: stream.pack(), visitor, places };
-        shard.mailbox.send(to, Message::Call(Box::new(|there| there.arrivals.push(moving))));
+        let arrive = |there: &Rc<Shard>| {
+            session.into_iter().for_each(|session| there.fetch_sessions.take_over(session));
+            there.arrivals.push(moving);
+        };
+        shard.mailbox.send(to, Message::Call(Box::new(arrive)));
     }
 
     /// Serves the connections that other shards send.
@@ -137,6 +140,7 @@ impl Acceptor {
             if turn.is_multiple_of(TRIM_TURNS) {
                 shard.receive_pool.borrow_mut().trim();
             }
+            shard.release_excess();
             shard.fetch_sessions.evict_if_slots_are_taken();
             let is_short = shard.other_answer_memory.take_was_short();
             for peer in self.peers.borrow().values() {
@@ -161,10 +165,7 @@ impl Acceptor {
 
 /// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
 /// the listener's queue meanwhile, as in Kafka.
-async fn until_place(
-    shard: &Shard,
-    listener: usize,
-) -> Option<(ConnectionPlace, ConnectionPermit)> {
+async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
     let (files, config) = (&shard.node.open_files, &shard.node.config);
     let listener_max = config.listener_limits[listener].connections_max;
     let mut told_at = None;
@@ -232,7 +233,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                     match listener_security.open(socket, &shard.receive_pool).await {
                         Ok((stream, login)) => {
                             let listener = listener as u16;
-                            let visitor = ClientConnection { listener, login, unread: Vec::new() };
+                            let visitor = ClientConnection::new(listener, login);
                             acceptor.attend(&shard, number, stream, visitor, places).await;
                         }
                         Err(why) => {

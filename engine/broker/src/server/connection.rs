@@ -5,15 +5,17 @@
 //! so backpressure reaches its socket.
 
 use crate::network::fetch_memory::HeldFetch;
-use crate::network::handoff::{ClientConnection, Wanted};
+use crate::network::handoff::ClientConnection;
 use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, RequestPrincipal};
+use crate::network::shared_budget::HeldBytes;
 use crate::observe::logging::warning_of;
 use crate::observe::stages::Stage;
+use crate::server::steering::{Steering, fetch_session_of};
 use crate::shard::response::Outcome;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::share_groups::acquisition;
-use runtime::budget::Held;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -38,6 +40,10 @@ use wire::{ApiKey, WireError};
 const IN_FLIGHT_MAX: usize = 32;
 /// A client is looked after so often while its request waits.
 const PEER_LOOK: Duration = Duration::from_secs(1);
+/// A request waits this long for the earlier responses, so that its connection can change shards.
+const DRAIN_MAX: Duration = Duration::from_secs(1);
+/// After that wait has timed out, no request waits for this long.
+const DRAIN_BACKOFF: Duration = Duration::from_secs(30);
 /// While answers of so many bytes are not sent, nothing more of a connection begins.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 /// A request of an API with small ones that is larger than this is not read beside others.
@@ -58,7 +64,7 @@ struct InFlight<F> {
     /// Of its answer.
     bytes: usize,
     key: ApiKey,
-    request: Option<Held>,
+    request: Option<HeldBytes>,
 }
 
 struct Pipeline<F> {
@@ -82,21 +88,18 @@ struct Pipeline<F> {
     has_sent: Cell<bool>,
 }
 
-/// A function that selects the preferred shard for a request's connection.
-pub(crate) type Steer = fn(&Shard, ApiKey, &Request) -> Wanted;
-
 /// Serves a connection until either side ends it, or it is to go on at another shard: then says where. `start` is what begins
 /// its requests.
 pub(crate) async fn serve<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
-    ClientConnection { listener, login, unread }: ClientConnection,
+    ClientConnection { listener, login, unread, number, .. }: ClientConnection,
     unsent: Rc<HeldResponse>,
-    (steer, start): (Steer, impl Fn(Rc<Shard>, ApiKey, Request) -> F),
+    start: impl Fn(Rc<Shard>, ApiKey, Request) -> F,
 ) -> Option<(usize, ClientConnection)> {
     let pipeline = Pipeline::new(shard, unsent);
     let mut buffer = ReceiveBuffer::with(&unread, &mut shard.receive_pool.borrow_mut());
-    let steer = Some(steer).filter(|_| unread.is_empty());
+    let steering = Steering::new(number, !unread.is_empty());
     drop(unread);
     // Of a connection that was reset the kernel does not know it any more.
     let peer = stream.socket().peer_address();
@@ -105,7 +108,8 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         listener,
         stream,
         asker: asker_of(shard, listener, &login),
-        steer,
+        steering,
+        may_drain_at: Nanos::default(),
         leaves: None,
         login,
         peer,
@@ -139,9 +143,10 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         shard.lingers.end(peer);
     }
     pipeline.until_appended().await;
-    let leaves = reading.leaves.map(|(to, frame)| {
+    let leaves = reading.leaves.map(|(to, frame, fetch_session)| {
         let unread = [&frame, buffer.bytes()].concat();
-        (to, ClientConnection { listener, login: reading.login, unread })
+        let (login, number) = (reading.login, reading.steering.number);
+        (to, ClientConnection { listener, login, unread, number, fetch_session })
     });
     buffer.retire(&mut shard.receive_pool.borrow_mut());
     if let Err(why) = ended {
@@ -161,10 +166,10 @@ struct Reading<'a, F, S> {
     peer: Option<SocketAddr>,
     pipeline: &'a Pipeline<F>,
     start: &'a S,
-    /// `None` once it is where it stays.
-    steer: Option<Steer>,
-    /// Where it is to go on, and with which frame.
-    leaves: Option<(usize, SharedBytes)>,
+    steering: Steering,
+    may_drain_at: Nanos,
+    /// Where it is to go on, with which frame, and with which fetch session.
+    leaves: Option<(usize, SharedBytes, i32)>,
     /// The request that is being received, if it does not fit a receive chunk.
     large: Option<Large>,
     silent_since: Option<Nanos>,
@@ -223,8 +228,8 @@ where
                 continue;
             }
             let (key, mut request) = self.parse(payload)?;
-            if let Some(to) = self.better_shard(key, &request) {
-                self.leaves = Some((to, frame));
+            if let Some(to) = self.better_shard(key, &request).await {
+                self.leaves = Some((to, frame, fetch_session_of(key, &request)));
                 return Ok(None);
             }
             drop(frame);
@@ -248,7 +253,12 @@ where
             }
             // What names very much has a turn of its own: it is read, and its answer made, in one go.
             let place = match key {
-                ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch => None,
+                ApiKey::Produce => {
+                    // Requests that waited at the gate together could resume in any order.
+                    shard.routes.until_open(Traffic::Produce).await;
+                    None
+                }
+                ApiKey::Fetch | ApiKey::ShareFetch => None,
                 _ if total <= LARGE_CONTROL_BYTES => None,
                 _ => match while_connected(socket, shard.large_answers.take(1)).await {
                     None => return Ok(None),
@@ -297,18 +307,18 @@ where
     }
 
     /// The shard that is to begin this request, and all behind it, if that is another one.
-    fn better_shard(&mut self, key: ApiKey, request: &Request) -> Option<usize> {
-        match self.steer?(self.shard, key, request) {
-            Wanted::At(to) if to != self.shard.id() => {
-                // Else answers would be lost, or memory uncounted. Perhaps with the next one.
-                Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
+    async fn better_shard(&mut self, key: ApiKey, request: &Request) -> Option<usize> {
+        let (to, pipeline) = (self.steering.better_shard(self.shard, key, request)?, self.pipeline);
+        let may_drain = self.large.is_none() && clock::now() >= self.may_drain_at;
+        if matches!(key, ApiKey::Produce | ApiKey::Fetch) && may_drain {
+            // A client that pipelines its requests is never idle by itself.
+            let idle = pipeline.changed.until(|| pipeline.is_idle().then_some(()));
+            if timer::before(Some(clock::now() + DRAIN_MAX), idle).await.is_none() {
+                self.may_drain_at = clock::now() + DRAIN_BACKOFF;
             }
-            Wanted::At(_) | Wanted::Here => {
-                self.steer = None;
-                None
-            }
-            Wanted::Anywhere => None,
         }
+        // Else answers would be lost, or memory uncounted. Perhaps with the next one.
+        Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
     }
 
     fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), String> {
@@ -456,7 +466,7 @@ async fn while_connected<T>(socket: &Socket, future: impl Future<Output = T>) ->
 
 /// The progress of receiving a request that is larger than a receive chunk.
 struct Large {
-    held: Held,
+    held: HeldBytes,
     came_at: Nanos,
     /// Since it was last looked at.
     looked_at: Nanos,
@@ -464,7 +474,7 @@ struct Large {
 }
 
 impl Large {
-    fn begin(held: Held, bytes: usize) -> Self {
+    fn begin(held: HeldBytes, bytes: usize) -> Self {
         let now = clock::now();
         Self { held, came_at: now, looked_at: now, bytes: bytes as u64 }
     }
@@ -509,8 +519,8 @@ fn is_fetch(key: ApiKey) -> bool {
 async fn begin<F: Future<Output = Outcome>>(
     pipeline: &Pipeline<F>,
     key: ApiKey,
-    held: Held,
-    to_wait: Option<Held>,
+    held: HeldBytes,
+    to_wait: Option<HeldBytes>,
     future: Pin<Box<Option<F>>>,
 ) {
     pipeline.count(key, 1);

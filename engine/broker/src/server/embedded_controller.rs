@@ -93,7 +93,7 @@ impl EmbeddedController {
         let handle = Arc::new(Handle::default());
         let its = Arc::clone(&handle);
         let run = move || quorum::run(settings, listener, its);
-        let thread = threads.start(CONTROLLER_THREAD, None, run);
+        let thread = threads.start(CONTROLLER_THREAD, run);
         let thread = thread.map_err(|error| error.to_string())?;
         Ok(Self { handle, thread })
     }

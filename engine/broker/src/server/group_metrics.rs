@@ -4,6 +4,7 @@
 use crate::coordinators::groups::GroupLog;
 use crate::observe::metrics::put_header;
 use crate::partitions::hosted_partition::Role;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use coordinator::GroupFigures;
 use metadata::image::MetadataImage;
@@ -49,9 +50,11 @@ struct Page {
 /// The whole page.
 pub(crate) async fn page(shard: &Rc<Shard>) -> String {
     let mut page = Page::default();
+    let route = shard.routes.enter(Traffic::Call).await;
     for to in 0..shard.mailbox.shards() {
         page = shard.call(to, async |owner| page.with_partitions(&owner).await).await;
     }
+    drop(route);
     for to in 0..shard.mailbox.shards() {
         page = shard.call(to, async |owner| page.with_groups(&owner).await).await;
     }

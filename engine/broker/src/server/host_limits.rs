@@ -5,11 +5,12 @@
 use crate::config::{Config, TailShared};
 use crate::network::open_files::LIMIT_IS_LOW;
 use crate::observe::logging::{self, info, warning};
+use crate::server::scaling::Utilization;
 use crate::server::sizing::{self, Fitted, Host};
 use runtime::io_backend::{self, IoChoice};
 use runtime::threads::Threads;
 use runtime::volume::{self, Volume};
-use runtime::{Runtime, RuntimeError, process, thread};
+use runtime::{Runtime, RuntimeError, process, thread, topology};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -32,8 +33,8 @@ pub struct HostResources {
     pub shards: usize,
     /// Files that may be open.
     pub open_files: u64,
-    /// The processors that threads are pinned to; none: they are not pinned.
-    pub cpus: Vec<usize>,
+    /// The source from which the broker learns how many shards the load needs.
+    pub utilization: Utilization,
     /// The threads of the other shards and of the controller, if they were started in advance.
     pub threads: Threads,
     /// A directory in memory that outlives the process.
@@ -58,8 +59,11 @@ impl HostResources {
         if host.memory_bytes < SCARCE_MEMORY_BYTES {
             process::return_freed_memory();
         }
-        let mut names: Vec<String> = (1..shards).map(shard_thread).collect();
-        names.extend(config.controller.as_ref().map(|_| CONTROLLER_THREAD.to_owned()));
+        let cpus = if pins_threads && is_broker { cpus_for(shards) } else { Vec::new() };
+        let cpu_of = |shard: usize| cpus.get(shard % cpus.len().max(1)).copied();
+        cpu_of(0).into_iter().for_each(thread::pin_current);
+        let mut names: Vec<_> = (1..shards).map(|one| (shard_thread(one), cpu_of(one))).collect();
+        names.extend(config.controller.as_ref().map(|_| (CONTROLLER_THREAD.to_owned(), None)));
         io_backend::choose(config.io);
         let reserved = Threads::reserve(&names);
         let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;
@@ -87,10 +91,22 @@ impl HostResources {
             logging::flush();
             std::process::exit(1);
         };
-        let cpus = if pins_threads { thread::cpus() } else { Vec::new() };
         let (memory_dir, on_no_directory) = (memory_dir(&config.tail_shared), Arc::new(end));
-        Ok((Self { shards, open_files, cpus, threads, memory_dir, on_no_directory }, runtime))
+        let utilization = Utilization::Measured;
+        Ok((
+            Self { shards, open_files, utilization, threads, memory_dir, on_no_directory },
+            runtime,
+        ))
     }
+}
+
+/// The CPUs of the shards, in their order. The CPUs that are left for interrupts are the first
+/// ones, on which the kernel also does its own work.
+fn cpus_for(shards: usize) -> Vec<usize> {
+    let mut cpus = thread::cpus();
+    cpus.drain(..sizing::spare_cpus(cpus.len()).min(cpus.len().saturating_sub(shards)));
+    topology::sort_by_preference(&mut cpus);
+    cpus
 }
 
 fn host_of(config: &Config) -> Result<Host, String> {

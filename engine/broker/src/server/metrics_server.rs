@@ -86,7 +86,7 @@ async fn respond(shard: &Rc<Shard>, request: &[u8]) -> (&'static str, String) {
                 .strip_prefix("http://")
                 .map_or(target, |named| named.find('/').map_or("/", |at| &named[at..]));
             match path.split('?').next() {
-                Some("/metrics") => ("200 OK", metrics(&shard.node)),
+                Some("/metrics") => ("200 OK", metrics(shard)),
                 Some("/metrics/groups") => ("200 OK", group_metrics::page(shard).await),
                 _ => ("404 Not Found", "metrics are at /metrics and /metrics/groups\n".to_owned()),
             }
@@ -131,10 +131,11 @@ fn put_gauges(node: &Node, out: &mut String) {
     }
 }
 
-fn metrics(node: &Node) -> String {
-    let mut out = String::new();
+fn metrics(shard: &Shard) -> String {
+    let (node, mut out) = (&*shard.node, String::new());
     put_gauges(node, &mut out);
     request_counts::put_counts(&node.requests, &mut out);
+    node.scaling.put(shard.mailbox.shards(), shard.routes.active_shards(), &mut out);
     node.dead_letters.put(&mut out);
     if node.is_member() {
         node.cluster.put(&mut out);

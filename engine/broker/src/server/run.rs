@@ -11,12 +11,14 @@ use crate::fetch::throttle::Throttles;
 use crate::metadata::initial_users::create_initial_users;
 use crate::network::connection_limits::ConnectionLimits;
 use crate::network::fetch_memory::FetchMemory;
+use crate::network::memory::{RequestBudgets, ResponseBudget};
 use crate::network::open_files::{self, OpenFiles};
 use crate::network::slots::Slots;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::{error, info, warning};
 use crate::observe::request_counts::RequestCounts;
+use crate::observe::scaling_counts::ScalingCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::replication::checkpoint;
@@ -29,6 +31,7 @@ use crate::server::lifecycle;
 use crate::server::log_cleaner;
 use crate::server::lost_tail;
 use crate::server::metrics_server;
+use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
 use crate::shard::advertised_brokers::advertised_id;
@@ -38,15 +41,15 @@ use crate::shard::shard::{Message, Shard};
 use metadata::image::MetadataImage;
 use model::TopicId;
 use runtime::left_memory::Run;
-use runtime::mailbox::{MeshSeat, mesh};
+use runtime::mailbox::{MeshSeat, Spares, mesh};
 use runtime::process::{self, StopSignals};
 use runtime::socket::Listener;
 use runtime::threads::Threads;
-use runtime::{clock, io_backend, spawn, thread, timer};
+use runtime::{clock, io_backend, spawn, timer};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -198,16 +201,12 @@ async fn serve_started(
         let listeners = started.listeners.pop().expect("each shard has its own");
         let (node, image) = (Arc::clone(&started.node), Arc::clone(&image));
         let recovery = Arc::clone(&started.recovery);
-        let cpu = means.cpus.get(shard % means.cpus.len().max(1)).copied();
         let follow = move || follow(node, seat, image, recovery, listeners);
-        let thread = means.threads.start(&shard_thread(shard), cpu, follow);
+        let thread = means.threads.start(&shard_thread(shard), follow);
         threads.push(thread.map_err(|error| error.to_string())?);
     }
     let seat = seats.pop().expect("shard 0 has a seat");
-    if let Some(cpu) = means.cpus.first() {
-        thread::pin_current(*cpu);
-    }
-    let (clean, dirs) = lead(started, seat, image, stop, ready).await?;
+    let (clean, dirs) = lead(started, seat, image, means.utilization, stop, ready).await?;
     for thread in threads {
         thread.join().await;
     }
@@ -251,6 +250,7 @@ async fn lead(
     started: Started,
     seat: MeshSeat<Message>,
     image: Arc<MetadataImage>,
+    utilization: Utilization,
     mut stop_asked: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(bool, Vec<DataDir>), String> {
@@ -264,8 +264,8 @@ async fn lead(
     shard.keep_catalogue(store);
     open_partitions(&shard, image, &catalog, &recovery).await;
     // Every partition has what the journals owed it: they begin anew, on every shard.
-    let mut begun = begin_journals(&shard, &mut dirs, &recovery).await;
-    let mut recovery = Some(recovery).filter(|_| !begun);
+    let begun = begin_journals(&shard, &mut dirs, &recovery).await;
+    let recovery = Some(recovery).filter(|_| !begun);
     shard.logs.sweep();
     let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
         Ok(()) => join(&shard, brings.then_some(&catalog), &mut stop_asked).await,
@@ -295,16 +295,8 @@ async fn lead(
         spawn(metrics_server::serve(Rc::clone(&shard), metrics));
     }
     ready(&addresses, metrics_at);
-    let failure = loop {
-        let retry_at = (!begun).then(|| clock::now() + JOURNAL_RETRY);
-        let over = until_over(member.as_deref(), &mut stop_asked);
-        if let Some(why) = timer::before(retry_at, over).await {
-            break why;
-        }
-        let found = recovery.as_ref().expect("kept until every journal is begun");
-        begun = begin_journals(&shard, &mut dirs, found).await;
-        recovery = recovery.filter(|_| !begun);
-    };
+    let over = until_over(member.as_deref(), &mut stop_asked);
+    let failure = run_until(over, &shard, &mut dirs, recovery, utilization).await;
     info!("The broker is stopping.");
     if let Some(member) = member.filter(|_| failure.is_none() && node.config.controlled_shutdown) {
         lifecycle::leave(&member).await;
@@ -312,6 +304,29 @@ async fn lead(
     acceptor.stop();
     let ended = end(&shard, dirs).await?;
     failure.map_or(Ok(ended), Err)
+}
+
+/// Retries the journals that have not begun, and then scales the shards, until the broker is to stop.
+async fn run_until<T>(
+    over: impl Future<Output = T>,
+    shard: &Rc<Shard>,
+    dirs: &mut [DataDir],
+    mut recovery: Option<Arc<Recovery>>,
+    utilization: Utilization,
+) -> T {
+    let mut over = pin!(over);
+    while let Some(found) = &recovery {
+        if let Some(why) = timer::before(Some(clock::now() + JOURNAL_RETRY), over.as_mut()).await {
+            return why;
+        }
+        let begun = begin_journals(shard, dirs, found).await;
+        recovery = recovery.filter(|_| !begun);
+    }
+    let scaling = Rc::<Scaling>::default();
+    scaling.start(shard, utilization);
+    let why = over.await;
+    scaling.stop().await;
+    why
 }
 
 /// Waits until every shard has opened and recovered its partitions.
@@ -640,17 +655,26 @@ async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
     bind_alone(address, "weir.metrics.listen").await.map(Some)
 }
 
-async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
-    let shards = means.shards;
-    let told_as = told_as(&config, shards)?;
+/// The listening sockets of a broker.
+struct Bound {
+    /// For each listener, the address of each advertised broker.
+    addresses: Vec<Vec<SocketAddr>>,
+    /// For each shard, a socket for each listener.
+    listeners: Vec<Vec<Listener>>,
+    metrics: Option<Listener>,
+    controller: Option<(Listener, Endpoint)>,
+}
+
+async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
+    let told_as = told_as(config, shards)?;
     // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
     let mut probes = Vec::new();
     for listener in &config.listeners {
         probes.push(own_ports(listener, told_as).await?);
     }
     let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
-    let metrics = bind_metrics(&config).await?;
-    let controller = bind_controller(&config).await?;
+    let metrics = bind_metrics(config).await?;
+    let controller = bind_controller(config).await?;
     drop(probes);
     // Shards that are not told as brokers share a port.
     let of_shard = |shard: usize| {
@@ -658,6 +682,12 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
     };
     let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
+    Ok(Bound { addresses, listeners, metrics, controller })
+}
+
+async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
+    let shards = means.shards;
+    let Bound { addresses, listeners, metrics, controller } = bind_all(&config, shards).await?;
     // The directories only then: a start that cannot listen has not touched them.
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
     let mut found = found.map_err(|error| error.to_string())?;
@@ -696,6 +726,12 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         shadow: ShadowCounts::default(),
         cluster: ClusterCounts::default(),
         throttles: Throttles::default(),
+        scaling: ScalingCounts::default(),
+        data_connections: AtomicUsize::new(0),
+        spare_results: Spares::new(8 * shards),
+        cache_budget: Arc::default(),
+        request_budgets: RequestBudgets::of_broker(config.queued_request_bytes_max, shards),
+        response_budget: ResponseBudget::new(config.queued_answer_bytes_max),
         fetch_memory: FetchMemory::new(config.queued_answer_bytes_max),
         fetch_session_slots: Slots::new(config.fetch_sessions_max),
         share_session_slots: Slots::new(config.share_sessions_max),
@@ -786,6 +822,7 @@ fn begin(node: Arc<Node>, seat: MeshSeat<Message>, recovery: &Recovery) -> Rc<Sh
     let followers = if node.is_shadow() { &[] } else { COORDINATORS };
     let shard = Shard::new(node, seat.sit(), recovery, followers);
     spawn(mail::serve(Rc::clone(&shard)));
+    spawn(mail::send_produce_results(Rc::clone(&shard)));
     spawn(crate::api::data::fetch::refresh_for_ever(Rc::clone(&shard)));
     spawn(Rc::clone(&shard).retain_for_ever());
     shard

@@ -3,14 +3,14 @@
 //! A setting that the operator gave is kept. A default is reduced where it would not fit.
 
 use crate::config::{Config, PinThreads};
-use runtime::mailbox::queue_capacity;
+use runtime::mailbox::QUEUE_CAPACITY;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 /// Memory that a shard uses apart from its budgets: stacks, journal frames and small pools.
 const SHARD_BYTES: usize = 4 * MIB;
-/// One place in the queue between two shards.
-const MESSAGE_BYTES: usize = 128;
+/// The queue of messages to one shard.
+const MAILBOX_BYTES: usize = 128 * QUEUE_CAPACITY;
 /// The least memory for the program itself and for budgets that let it make progress.
 const SPARE_BYTES_MIN: usize = 40 * MIB;
 /// By default there is at most one shard per this much memory.
@@ -19,7 +19,8 @@ const MEMORY_PER_SHARD: usize = 64 * MIB;
 const JOURNAL_SHARE: u64 = 10;
 /// A journal is three files of whole blocks.
 const JOURNAL_UNIT_BYTES: u64 = 3 * 4096;
-/// A smaller journal would change files so often that partitions are better off syncing alone.
+/// With less per shard, a journal would change files so often that partitions are better off
+/// syncing alone.
 const JOURNAL_BYTES_USEFUL: u64 = 768 * 1024;
 
 /// The limits of the machine or container.
@@ -51,12 +52,12 @@ pub(crate) struct Fitted {
 /// # Errors
 /// The memory limit is too low for this number of shards.
 pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
-    let mut shards = config.shards;
+    let (mut shards, usable_cpus) = (config.shards, host.cpus - spare_cpus(host.cpus));
     if shards == 0 {
-        let by_cpus = host.cpus.min(host.cpu_quota.unwrap_or(usize::MAX));
+        let by_cpus = usable_cpus.min(host.cpu_quota.unwrap_or(usize::MAX));
         shards = by_cpus.min(host.memory_bytes / MEMORY_PER_SHARD).max(1);
     }
-    let fixed = shards * SHARD_BYTES + shards * mailbox_bytes(shards);
+    let fixed = shards * SHARD_BYTES + shards * MAILBOX_BYTES;
     let spare = host.memory_bytes.saturating_sub(fixed);
     if spare < SPARE_BYTES_MIN {
         let fewer = if shards > 1 { ", or lower weir.shards" } else { "" };
@@ -70,7 +71,7 @@ pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
     let mut warnings = fit_memory(config, host.memory_bytes, spare, shards);
     warnings.extend(fit_journals(config, host, spare, shards));
     // Two brokers that each pin fewer threads than there are CPUs would pile up on the first ones.
-    let has_its_cpus = shards == host.cpus
+    let has_its_cpus = (usable_cpus..=host.cpus).contains(&shards)
         && host.cpu_quota.is_none_or(|quota| quota >= host.cpus)
         && !host.shares_all_cpus;
     let pins_threads = match config.pin_threads {
@@ -81,12 +82,12 @@ pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
     Ok(Fitted { shards, pins_threads, warnings })
 }
 
-/// The memory of the queues to one shard.
-fn mailbox_bytes(shards: usize) -> usize {
-    shards * queue_capacity(shards) * MESSAGE_BYTES
+/// The number of CPUs that the default leaves to the interrupts of network cards and disks.
+pub(crate) fn spare_cpus(cpus: usize) -> usize {
+    if cpus < 8 { 0 } else { cpus.div_ceil(16) }
 }
 
-/// Divides the `spare` memory. The request budget is held up to three times and the response budget
+/// Divides the `spare` memory. The request budget is held up to 3.5 times and the response budget
 /// twice, so the shares add up to about three quarters when everything is full at once.
 fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
     let share = |parts: usize| (spare / parts / MIB).max(1) * MIB;
@@ -121,7 +122,7 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
         config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
     config.spare_buffers = config.spare_buffers.min(share(64 * shards) / MIB);
     config.journal_read_bytes_max = spare / 4;
-    // The cache is touched at startup, so beyond the limit the kernel would kill the broker there.
+    // A sustained load fills the cache, so beyond the limit the kernel would kill the broker.
     let most = (limit / 2 / shards / MIB).max(1) * MIB;
     if config.tail_cache_bytes > most {
         warnings.retain(|warning| !warning.starts_with(cache));
@@ -139,22 +140,22 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
 fn fit_journals(config: &mut Config, host: &Host, spare: usize, shards: usize) -> Option<String> {
     let name = "weir.journal.bytes";
     let sized = host.volumes.iter().filter(|(bytes, _)| *bytes > 0);
-    let per_journal = sized.map(|(bytes, dirs)| bytes / (dirs * shards) as u64).min();
-    let per_journal = per_journal.unwrap_or(u64::MAX);
+    let per_dir = sized.map(|(bytes, dirs)| bytes / *dirs as u64).min();
+    let per_dir = per_dir.unwrap_or(u64::MAX);
     if config.set.contains_key(name) {
-        return (config.journal_bytes > per_journal / 2).then(|| {
+        return (config.journal_bytes > per_dir / 2).then(|| {
             format!(
-                "With {name}={} the journals of {shards} shards take over half of a volume; \
-                 remove the setting to limit them to a tenth.",
+                "With {name}={} the journals take over half of a volume; remove the \
+                 setting to limit them to a tenth.",
                 config.journal_bytes
             )
         });
     }
-    let by_memory = spare / 8 / shards / config.data_dirs.len();
-    let most = (per_journal / JOURNAL_SHARE).min(by_memory as u64);
+    let by_memory = spare / 8 / config.data_dirs.len();
+    let most = (per_dir / JOURNAL_SHARE).min(by_memory as u64);
     if config.journal_bytes > most {
         let bytes = most / JOURNAL_UNIT_BYTES * JOURNAL_UNIT_BYTES;
-        config.journal_bytes = if bytes < JOURNAL_BYTES_USEFUL { 0 } else { bytes };
+        config.journal_bytes = if bytes < JOURNAL_BYTES_USEFUL * shards as u64 { 0 } else { bytes };
         config.derived.insert(name, config.journal_bytes.to_string());
     }
     None
@@ -180,7 +181,7 @@ mod tests {
     #[test]
     fn a_large_machine_keeps_every_default() {
         let (config, fitted) = fitted(&[], &host(16, 64 * GIB)).unwrap();
-        assert_eq!((fitted.shards, fitted.pins_threads), (16, true));
+        assert_eq!((fitted.shards, fitted.pins_threads), (15, true));
         assert!(config.derived.is_empty() && fitted.warnings.is_empty(), "{:?}", config.derived);
         let defaults = Config::from_pairs([]).unwrap();
         let pools = |config: &Config| (config.receive_chunk_bytes, config.spare_buffers);
@@ -193,12 +194,12 @@ mod tests {
             for mib in [48, 64, 100, 128, 256, 512, 1024, 4096, 16_384] {
                 let (config, Fitted { shards, .. }) = fitted(&[], &host(cpus, mib * MIB)).unwrap();
                 let of_shard = SHARD_BYTES
-                    + mailbox_bytes(shards)
+                    + MAILBOX_BYTES
                     + config.tail_cache_bytes
                     + config.cleaner_map_bytes
                     + 2 * config.spare_buffers * MIB;
                 let all = shards * of_shard
-                    + 3 * config.queued_request_bytes_max
+                    + 7 * config.queued_request_bytes_max / 2
                     + 2 * config.queued_answer_bytes_max
                     + config.request_bytes_max as usize;
                 assert!(all <= mib * MIB * 9 / 10, "{cpus} CPUs, {mib} MiB: {} MiB", all / MIB);
@@ -214,7 +215,7 @@ mod tests {
         {
             let volumes = vec![(1 << 40, 1), (mib << 20, dirs), (0, 1)];
             let (config, _) = fitted(&[], &Host { volumes, ..host(shards, 64 * GIB) }).unwrap();
-            let all = config.journal_bytes * (shards * dirs) as u64;
+            let all = config.journal_bytes * dirs as u64;
             assert!(all <= (mib << 20) / 10, "{shards} shards, {mib} MiB");
             assert_eq!(all < (mib << 20) / 11, shards == 64, "only tiny journals are dropped");
         }
@@ -228,7 +229,7 @@ mod tests {
             ("weir.queued.max.answer.bytes", "33554432"),
             ("message.max.bytes", "20000000"),
         ];
-        let small = Host { volumes: vec![(256 << 20, 1)], ..host(2, 128 * MIB) };
+        let small = Host { volumes: vec![(128 << 20, 1)], ..host(2, 128 * MIB) };
         let (config, fitted) = fitted(&set, &small).unwrap();
         assert_eq!((config.journal_bytes, config.queued_request_bytes_max), (96 << 20, 256 * MIB));
         assert_eq!(config.queued_answer_bytes_max, 32 * MIB);
@@ -265,6 +266,9 @@ mod tests {
         assert!(!pins(&[], &quota) && !pins(&[("weir.shards", "4")], &quota));
         assert!(!pins(&[], &Host { shares_all_cpus: true, ..own.clone() }));
         assert!(pins(&[("weir.pin.threads", "true")], &quota));
+        let large = host(32, 64 * GIB);
+        assert_eq!(fitted(&[], &large).unwrap().1.shards, 30);
+        assert!(pins(&[], &large) && pins(&[("weir.shards", "32")], &large));
         assert!(!pins(&[("weir.pin.threads", "false")], &own));
     }
 }

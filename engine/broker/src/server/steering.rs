@@ -1,20 +1,70 @@
 //! Chooses the shard that serves a connection. The kernel assigns connections arbitrarily, and each
 //! request for another shard's partition wakes two threads twice.
 //!
-//! Coordinator connections and a Weir follower's per-shard connections move once. Producers and
-//! consumers stay, because all network and TLS work for a busy partition would otherwise land on
-//! one core.
+//! Coordinator connections and a Weir follower's per-shard connections move to the owning shard.
+//! Producers and consumers are dealt out evenly to the active shards, because all network and TLS
+//! work for a busy partition would otherwise land on one core.
 
 use crate::coordinators::state_log::known_partition_for;
 use crate::network::handoff::Wanted;
 use crate::network::request::Request;
 use crate::shard::shard::Shard;
 use coordinator::GroupCoordinator;
+use std::sync::atomic::Ordering::Relaxed;
 use wire::ApiKey;
 use wire::fetch::FetchRequest;
 
+/// The state of one connection's choice of a shard.
+pub(crate) struct Steering {
+    /// See `ClientConnection::number`.
+    pub(crate) number: Option<usize>,
+    /// The number of active shards for which the connection is where it belongs.
+    settled_for: Option<usize>,
+    /// Shards can briefly disagree on the placement, so the request that moved it does not again.
+    has_just_moved: bool,
+    /// A share session ends with its connection's stay on a shard.
+    has_share_session: bool,
+}
+
+impl Steering {
+    pub(crate) fn new(number: Option<usize>, has_just_moved: bool) -> Self {
+        Self { number, settled_for: None, has_just_moved, has_share_session: false }
+    }
+
+    /// The shard that is to begin this request and all later ones, if that is another shard.
+    pub(crate) fn better_shard(
+        &mut self,
+        shard: &Shard,
+        key: ApiKey,
+        request: &Request,
+    ) -> Option<usize> {
+        let active = shard.routes.active_shards();
+        self.has_share_session |= matches!(key, ApiKey::ShareFetch | ApiKey::ShareAcknowledge);
+        let has_just_moved = std::mem::take(&mut self.has_just_moved);
+        if self.has_share_session || self.settled_for == Some(active) {
+            return None;
+        }
+        let mut dealt = || {
+            let next = || shard.node.data_connections.fetch_add(1, Relaxed);
+            *self.number.get_or_insert_with(next) % active
+        };
+        let to = match wanted_by(shard, key, request) {
+            Wanted::Anywhere => return None,
+            Wanted::ActiveForNow => return (shard.id() >= active && !has_just_moved).then(dealt),
+            Wanted::Here => shard.id(),
+            Wanted::At(to) => to,
+            Wanted::Active => dealt(),
+        };
+        if to == shard.id() || has_just_moved {
+            self.settled_for = Some(active);
+            return None;
+        }
+        Some(to)
+    }
+}
+
 /// What a request says of that, before it begins. One that cannot be read is refused wherever it is.
-pub(crate) fn wanted_by(shard: &Shard, key: ApiKey, request: &Request) -> Wanted {
+fn wanted_by(shard: &Shard, key: ApiKey, request: &Request) -> Wanted {
     match key {
         ApiKey::Heartbeat
         | ApiKey::ConsumerGroupHeartbeat
@@ -23,9 +73,10 @@ pub(crate) fn wanted_by(shard: &Shard, key: ApiKey, request: &Request) -> Wanted
         | ApiKey::OffsetCommit => {
             of_group(shard, key, request).map_or(Wanted::Anywhere, Wanted::At)
         }
-        ApiKey::Fetch => of_follower(shard, request).map_or(Wanted::Here, Wanted::At),
-        // Also because a session is its shard's.
-        ApiKey::Produce | ApiKey::ShareFetch | ApiKey::ShareAcknowledge => Wanted::Here,
+        // The client has chosen the shard by its port.
+        ApiKey::Produce | ApiKey::Fetch if shard.node.config.shards_as_brokers => Wanted::Here,
+        ApiKey::Produce => Wanted::Active,
+        ApiKey::Fetch => of_follower(shard, request).unwrap_or(Wanted::Active),
         _ => Wanted::Anywhere,
     }
 }
@@ -36,17 +87,23 @@ fn of_group(shard: &Shard, key: ApiKey, request: &Request) -> Option<usize> {
     known_partition_for::<GroupCoordinator>(shard, group).map(|id| shard.owner_of(id))
 }
 
-/// The shard that has all that a follower begins to copy, if one has.
-fn of_follower(shard: &Shard, request: &Request) -> Option<usize> {
+/// The shard that owns all partitions of a follower's new session, if one does.
+fn of_follower(shard: &Shard, request: &Request) -> Option<Wanted> {
     let fetch = FetchRequest::read(request.body(), request.version).ok()?;
-    if fetch.replica_id < 0
-        || fetch.session_epoch > 0
-        || !shard.node.is_for_brokers(request.listener)
-    {
+    if fetch.replica_id < 0 || !shard.node.is_for_brokers(request.listener) {
         return None;
+    }
+    if fetch.session_epoch > 0 {
+        return Some(Wanted::ActiveForNow);
     }
     let image = shard.image();
     let known = fetch.partitions().filter_map(|one| image.resolve(one.topic, one.partition).ok());
-    let mut owners = known.map(|(_, id)| shard.owner_of(id));
-    owners.next().filter(|first| owners.all(|owner| owner == *first))
+    let mut owners = known.map(|(topic, id)| shard.owner_in(topic, id));
+    owners.next().filter(|first| owners.all(|owner| owner == *first)).map(Wanted::At)
+}
+
+/// The consumer fetch session that a request continues, or 0.
+pub(crate) fn fetch_session_of(key: ApiKey, request: &Request) -> i32 {
+    let fetch = (key == ApiKey::Fetch).then(|| FetchRequest::read(request.body(), request.version));
+    fetch.and_then(Result::ok).filter(|fetch| fetch.replica_id < 0).map_or(0, |one| one.session_id)
 }

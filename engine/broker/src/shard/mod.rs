@@ -5,12 +5,16 @@
 pub(crate) mod advertised_brokers;
 mod buffers;
 pub(crate) mod catalogue;
+pub(crate) mod handover;
 pub(crate) mod membership;
 pub(crate) mod moves;
 pub(crate) mod node;
 pub(crate) mod placement;
+pub(crate) mod produce_results;
 pub(crate) mod producer_ids;
+mod resources;
 pub(crate) mod response;
+pub(crate) mod routes;
 pub(crate) mod share_sessions;
 pub(crate) mod shared_partition;
 pub(crate) mod verification;

@@ -5,15 +5,19 @@ use crate::config::listeners::Endpoint;
 use crate::fetch::throttle::Throttles;
 use crate::network::connection_limits::ConnectionLimits;
 use crate::network::fetch_memory::FetchMemory;
+use crate::network::memory::{RequestBudgets, ResponseBudget};
 use crate::network::open_files::OpenFiles;
+use crate::network::shared_budget::SharedBudget;
 use crate::network::slots::Slots;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::warning;
 use crate::observe::request_counts::RequestCounts;
+use crate::observe::scaling_counts::ScalingCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::Role;
+use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
 use metadata::security::SecurityMetadata;
@@ -21,15 +25,20 @@ use metadata::standalone::StoredRecords;
 use model::{BrokerId, LeaderEpoch, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::left_memory::Run;
+use runtime::mailbox::Spares;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use storage::TailCache;
 use storage::directory::catalog::Catalog;
 use storage::directory::log_manager::SharedDir;
+use storage::{CacheBudget, TailCache};
 use transport::Protocol;
+
+/// One shard's cache grows to at most this many times `weir.tail.cache.bytes`, which bounds the
+/// index of its shared memory.
+const CACHE_PARTS_MAX: usize = 4;
 
 /// A listener that is served.
 pub(crate) struct ServedListener {
@@ -71,12 +80,19 @@ pub(crate) struct Node {
     pub(crate) shadow: ShadowCounts,
     pub(crate) cluster: ClusterCounts,
     pub(crate) throttles: Throttles,
+    pub(crate) scaling: ScalingCounts,
+    /// The number of connections that have produced or consumed.
+    pub(crate) data_connections: AtomicUsize,
+    pub(crate) spare_results: Spares<Results>,
+    pub(crate) cache_budget: Arc<CacheBudget>,
+    pub(crate) request_budgets: RequestBudgets<Arc<SharedBudget>>,
+    pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) fetch_memory: Arc<FetchMemory>,
     pub(crate) fetch_session_slots: Arc<Slots>,
     pub(crate) share_session_slots: Arc<Slots>,
     /// When the process began, in milliseconds since the Unix epoch.
     pub(crate) began_unix_ms: i64,
-    pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) open_files: OpenFiles,
     /// Where memory is that outlives the process.
     pub(crate) memory_dir: Option<(PathBuf, Run)>,
     /// It was told that a shard has none.
@@ -114,16 +130,25 @@ impl Node {
         self.config.node_id
     }
 
+    /// The number of shards that are active at any load. Clients choose among shards that are
+    /// advertised as brokers, and a shadow's lag is counted by shard, so these use all.
+    pub(crate) fn active_shards_min(&self) -> usize {
+        let shards = self.stages.len();
+        match self.config.shards_as_brokers || self.is_shadow() {
+            true => shards,
+            false => self.config.active_shards_min.min(shards),
+        }
+    }
+
     /// The memory of a shard's newest records.
     pub(crate) fn tail_cache(&self) -> Rc<TailCache> {
-        let bytes = self.config.tail_cache_bytes;
+        let bytes = self.config.tail_cache_bytes * self.stages.len().min(CACHE_PARTS_MAX);
         let Some((dir, run)) = &self.memory_dir else { return TailCache::new(bytes) };
         TailCache::lasting(bytes, dir, &self.dirs[0].path, Some(*run)).unwrap_or_else(|why| {
             if !self.told_of_memory.swap(true, Ordering::Relaxed) {
                 warning!(
                     "Writes with acks=1 wait for the disk: the shared-memory tail cannot \
                      be allocated; check weir.tail.shared.",
-                    bytes_per_shard = bytes,
                     error = why
                 );
             }

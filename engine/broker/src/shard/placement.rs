@@ -1,10 +1,64 @@
 //! Which shard owns a partition.
 
 use model::TopicPartition;
+use rustc_hash::FxHashMap;
 
 /// Neighbouring partitions go to neighbouring shards, and topics start at different ones, so that
 /// one topic spreads evenly however many partitions it has.
 pub(crate) fn shard_of(partition: TopicPartition, shards: usize) -> usize {
     let start = partition.topic_id.0[0] as usize + partition.topic_id.0[15] as usize;
     (start + partition.partition.0 as usize) % shards
+}
+
+/// The owners of all partitions. The first `active` shards own the partitions of users' topics.
+/// The partitions of internal topics are spread over all shards and never move, because a
+/// coordinator's state cannot.
+#[derive(Clone, Debug)]
+pub(crate) struct Placement {
+    pub(crate) shards: usize,
+    pub(crate) active: usize,
+    /// The current owners of the partitions that are still to be handed over.
+    pub(crate) pending: FxHashMap<TopicPartition, usize>,
+}
+
+impl Placement {
+    pub(crate) fn new(shards: usize, active: usize) -> Self {
+        assert!((1..=shards).contains(&active), "at least one shard is active");
+        Self { shards, active, pending: FxHashMap::default() }
+    }
+
+    pub(crate) fn owner(&self, id: TopicPartition, is_internal: bool) -> usize {
+        if is_internal {
+            return shard_of(id, self.shards);
+        }
+        self.pending.get(&id).copied().unwrap_or_else(|| shard_of(id, self.active))
+    }
+
+    /// The part of `total` that `shard` gets. An inactive shard gets a quarter of an equal part,
+    /// for its internal partitions, and the active shards divide the rest. No part is below `min`.
+    pub(crate) fn part_of(&self, total: u64, min: u64, shard: usize) -> u64 {
+        let (shards, active) = (self.shards as u64, self.active as u64);
+        let inactive = (total / 4 / shards).max(min);
+        match shard < self.active {
+            true => (total.saturating_sub(inactive * (shards - active)) / active).max(min),
+            false => inactive,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_add_up_to_the_total_and_follow_the_active_shards() {
+        let total = 192 << 20;
+        for (shards, active) in [(1, 1), (2, 1), (2, 2), (7, 4), (32, 1), (32, 32), (256, 8)] {
+            let placement = Placement::new(shards, active);
+            let part = |shard| placement.part_of(total, 192 << 10, shard);
+            let sum: u64 = (0..shards).map(part).sum();
+            assert!((total - 256..=total).contains(&sum), "{shards} shards, {active} active");
+            assert!(part(0) >= total * 7 / 10 / active as u64, "{shards} shards, {active} active");
+        }
+    }
 }

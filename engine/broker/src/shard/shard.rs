@@ -21,8 +21,10 @@ use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
 use crate::shard::moves::{Moves, Stored};
 use crate::shard::node::Node;
-use crate::shard::placement::shard_of;
+use crate::shard::placement::Placement;
+use crate::shard::produce_results::{ProduceResults, Results};
 use crate::shard::producer_ids::ProducerIds;
+use crate::shard::routes::{Routes, Traffic};
 use crate::shard::share_sessions::ShareSessions;
 use crate::shard::shared_partition::SharedPartitions;
 use crate::shard::turns::SlowProduces;
@@ -51,7 +53,7 @@ use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{LogManagerConfig, Opened, Refusal};
 use storage::directory::topic_changes::{CatalogStore, TopicStep};
-use storage::{Log, LogDir, LogManager, Recovered, StorageError};
+use storage::{Log, LogDir, LogManager, Recovered, StorageError, TailCache};
 use wire::produce::ProduceResult;
 
 /// What shards send each other.
@@ -65,8 +67,8 @@ pub(crate) enum Message {
         proofs: Verifications,
         sent: Nanos,
     },
-    /// The result of one partition.
-    Produced { token: Token, index: u32, result: ProduceResult },
+    /// The results of partitions of the receiving shard's requests.
+    Produced(Results),
     /// A fetch request whose partitions of the receiving shard it is to read into the share.
     Fetch {
         frame: Request,
@@ -119,7 +121,9 @@ const LARGE_ANSWERS_AT_A_TIME: usize = 2;
 pub(crate) struct Shard {
     pub(crate) node: Arc<Node>,
     pub(crate) mailbox: Rc<Mailbox<Message>>,
+    pub(crate) routes: Routes,
     pub(crate) requests: Requests,
+    pub(crate) produce_results: ProduceResults,
     pub(crate) arrivals: Arrivals,
     pub(crate) receive_pool: Rc<RefCell<ReceivePool>>,
     pub(crate) stopping: Cell<bool>,
@@ -133,6 +137,7 @@ pub(crate) struct Shard {
     /// How often one of them came, went or changed its role.
     pub(crate) hosted_changes: Cell<u64>,
     pub(crate) logs: LogManager,
+    pub(super) cache: Rc<TailCache>,
     /// On shard 0.
     catalogue: OnceCell<Rc<Catalogue>>,
     /// The journals are begun: clients may come.
@@ -190,10 +195,11 @@ impl Shard {
         let spare_buffers = node.config.spare_buffers;
         logs.homes().iter().for_each(|home| home.keep_read_buffers(spare_buffers));
         let receive_pool = ReceivePool::new(node.config.receive_chunk_bytes, spare_buffers);
-        let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 4);
-        let shards = mailbox.shards();
-        Rc::new(Self {
+        let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 0);
+        let shard = Rc::new(Self {
+            routes: Routes::new(Placement::new(mailbox.shards(), node.active_shards_min())),
             requests: Requests::new(mailbox.shard()),
+            produce_results: ProduceResults::default(),
             arrivals: Arrivals::default(),
             receive_pool: Rc::new(RefCell::new(receive_pool)),
             stopping: Cell::new(false),
@@ -204,6 +210,7 @@ impl Shard {
             hosted: RefCell::default(),
             hosted_changes: Cell::new(0),
             logs,
+            cache,
             catalogue: OnceCell::new(),
             begun: Cell::new(false),
             head: RefCell::new(head_pool.take_or_grow()),
@@ -213,8 +220,8 @@ impl Shard {
             spare_shares: RefCell::default(),
             parked_fetches: ParkedFetches::default(),
             lingers: Lingers::new(node.config.fetch_linger),
-            request_memory: RequestMemory::new(node.config.queued_request_bytes_max / shards),
-            other_answer_memory: ResponseMemory::new(node.config.queued_answer_bytes_max / shards),
+            request_memory: RequestMemory::new(&node.request_budgets, mailbox.shard()),
+            other_answer_memory: ResponseMemory::new(Arc::clone(&node.response_budget)),
             large_answers: Budget::new(LARGE_ANSWERS_AT_A_TIME),
             follower_kinds,
             followers: RefCell::default(),
@@ -236,7 +243,9 @@ impl Shard {
             calls: Answers::default(),
             node,
             mailbox,
-        })
+        });
+        shard.take_resources();
+        shard
     }
 
     pub(crate) fn id(&self) -> usize {
@@ -279,8 +288,18 @@ impl Shard {
         }
     }
 
-    pub(crate) fn owner_of(&self, partition: TopicPartition) -> usize {
-        shard_of(partition, self.mailbox.shards())
+    /// The answer holds while the caller has a `Route`, and always for internal topics.
+    pub(crate) fn owner_of(&self, id: TopicPartition) -> usize {
+        self.routes.placement().owner(id, self.is_internal(id))
+    }
+
+    /// As `owner_of`, for a caller that has looked the topic up.
+    pub(crate) fn owner_in(&self, topic: &TopicImage, id: TopicPartition) -> usize {
+        self.routes.placement().owner(id, topic.is_internal())
+    }
+
+    pub(crate) fn is_internal(&self, id: TopicPartition) -> bool {
+        self.image.borrow().by_id.get(&id.topic_id).is_some_and(|topic| topic.is_internal())
     }
 
     /// A partition that clients may ask here: not one that only follows another broker.
@@ -293,7 +312,9 @@ impl Shard {
         self.hosted.borrow().get(&partition).cloned()
     }
 
-    fn change_hosted(&self) -> RefMut<'_, FxHashMap<TopicPartition, Rc<HostedPartition>>> {
+    pub(super) fn change_hosted(
+        &self,
+    ) -> RefMut<'_, FxHashMap<TopicPartition, Rc<HostedPartition>>> {
         self.hosted_changes.set(self.hosted_changes.get() + 1);
         self.hosted.borrow_mut()
     }
@@ -344,7 +365,7 @@ impl Shard {
     /// Whether a partition of this topic is on this node, and on this shard of it.
     pub(crate) fn has(&self, topic: &TopicImage, id: TopicPartition) -> bool {
         let placed = topic.placed(id.partition.0);
-        self.owner_of(id) == self.id()
+        self.owner_in(topic, id) == self.id()
             && placed.is_some_and(|placed| placed.replicas.contains(&self.node.id()))
     }
 
@@ -442,7 +463,9 @@ impl Shard {
             }
             Role::Leads | Role::Copies => Leader::new(epoch, log.log_start(), log.log_end()),
         };
-        let hosted = HostedPartition::new(id, leader, log, producers, topic, role);
+        let name = format!("{}-{}", topic.name, id.partition).into();
+        let hosted =
+            Rc::new(HostedPartition::new(name, leader, log, producers, topic.flushing, role));
         self.change_hosted().insert(id, Rc::clone(&hosted));
         match role {
             Role::Leads => self.begin_state(&hosted, topic),
@@ -531,11 +554,14 @@ impl Shard {
         let is_here = |id: &TopicPartition| {
             image.by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, *id))
         };
+        let of_others = new.iter().copied().filter(|id| !is_here(id));
         let new: Vec<TopicPartition> = new.iter().copied().filter(is_here).collect();
         match step {
             TopicStep::Make => {
                 let before = self.image();
                 let were_here = |id: TopicPartition| before.by_id.contains_key(&id.topic_id);
+                // This shard may have owned a returning partition when it left the broker.
+                self.logs.begin_anew(of_others.filter(|id| were_here(*id))).await?;
                 self.logs.make(&new, were_here).await
             }
             TopicStep::Unmake => {
@@ -816,6 +842,16 @@ impl Shard {
         output(place.await)
     }
 
+    /// As `call`, on the shard that owns a partition. The owner does not change meanwhile.
+    pub(crate) async fn call_owner<T: Send + 'static, F: Future<Output = T> + 'static>(
+        self: &Rc<Self>,
+        id: TopicPartition,
+        body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
+    ) -> T {
+        let _route = self.routes.enter(Traffic::Call).await;
+        self.call(self.owner_of(id), body).await
+    }
+
     /// Whether requests have places of which there are only a few, or wait for them or for memory: of one connection
     /// they come one at a time then, else a single one would take all that is given back.
     pub(crate) fn places_are_taken(&self) -> bool {
@@ -830,8 +866,7 @@ impl Host for Shard {
         if usize::from(token.shard) == self.id() {
             self.requests.on_produced(token, index, result);
         } else {
-            let to = usize::from(token.shard);
-            self.mailbox.send(to, Message::Produced { token, index, result });
+            self.produce_results.push(&self.node.spare_results, (token, index, result));
         }
     }
 

@@ -126,6 +126,14 @@ impl SharedPartition {
     }
 }
 
+/// The delivery state of a share partition between two shards, including its acquisition locks.
+pub(crate) struct ShareHandover {
+    group: String,
+    window: SharePartition,
+    state_epoch: i32,
+    kept_start: i64,
+}
+
 /// All share partitions that a shard owns.
 #[derive(Default)]
 pub(crate) struct SharedPartitions {
@@ -167,6 +175,41 @@ impl SharedPartitions {
             if groups.is_empty() {
                 all.remove(&id);
             }
+        }
+    }
+
+    /// The share partitions of one partition.
+    pub(crate) fn of_partition(&self, id: TopicPartition) -> Vec<Rc<SharedPartition>> {
+        self.all.borrow().get(&id).into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// Takes the state of all groups on a partition, and the fetches that wait for it. Returns `None`,
+    /// and changes nothing, while any state is being loaded or is not persisted.
+    pub(crate) fn hand_over(&self, id: TopicPartition) -> Option<(Vec<ShareHandover>, Vec<Token>)> {
+        let all = self.of_partition(id);
+        if all.iter().any(|one| one.loading.get() == Loading::Runs || one.to_keep().is_some()) {
+            return None;
+        }
+        let waiters = all.iter().flat_map(|one| one.take_waiters()).collect();
+        let loaded = all.iter().filter(|one| one.loading.get() == Loading::Loaded);
+        let states = loaded.map(|one| ShareHandover {
+            group: one.group.to_string(),
+            window: one.window.take(),
+            state_epoch: one.state_epoch.get(),
+            kept_start: one.kept_start.get(),
+        });
+        let states = states.collect();
+        self.on_gone(id);
+        Some((states, waiters))
+    }
+
+    pub(crate) fn take_over(&self, id: TopicPartition, states: Vec<ShareHandover>) {
+        for ShareHandover { group, window, state_epoch, kept_start } in states {
+            let shared = self.of(id, &group);
+            shared.window.replace(window);
+            shared.state_epoch.set(state_epoch);
+            shared.kept_start.set(kept_start);
+            shared.loading.set(Loading::Loaded);
         }
     }
 

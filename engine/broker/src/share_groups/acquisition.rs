@@ -11,6 +11,7 @@ use crate::coordinators::state_log::{Here, step_at};
 use crate::fetch::pending_requests::Token;
 use crate::observe::logging::{event, with_remedy};
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
 use crate::share_groups::batch_scan::{cut, find};
@@ -469,6 +470,7 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
 
 /// Asks the shards that own the partitions, one after the other: what one gives is left for the next to give.
 pub(crate) async fn ask_owners(shard: &Rc<Shard>, mut ask: Ask) -> Vec<Given> {
+    let _route = shard.routes.enter(Traffic::Call).await;
     let mut given = Vec::new();
     let mut rest = std::mem::take(&mut ask.partitions);
     while let Some((first, _)) = rest.first() {
@@ -498,8 +500,6 @@ pub(crate) async fn begin_at(
         None => share_coordinator::forget(shard, &key).await?,
     }
     let group = group.to_owned();
-    shard
-        .call(shard.owner_of(id), move |owner| async move { owner.shared.remove(id, &group) })
-        .await;
+    shard.call_owner(id, move |owner| async move { owner.shared.remove(id, &group) }).await;
     Ok(())
 }

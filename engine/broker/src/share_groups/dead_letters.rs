@@ -275,9 +275,9 @@ impl Letters<'_> {
                     sent.map_err(|error| (error, None))
                 }
                 None => {
-                    let (batch, home) = (batch.clone(), self.owner.owner_of(to));
+                    let batch = batch.clone();
                     let append = async move |owner| append(&owner, to, &batch).await;
-                    self.owner.call(home, append).await
+                    self.owner.call_owner(to, append).await
                 }
             };
             let (error, why) = match appended {

@@ -154,15 +154,19 @@ pub(crate) fn look_after(
     if shared.keeper_runs.replace(true) {
         return;
     }
-    let (owner, hosted, shared) = (Rc::clone(owner), Rc::clone(hosted), Rc::clone(shared));
+    // A strong reference would prevent a handover for as long as any record is acquired.
+    let (owner, hosted, shared) = (Rc::clone(owner), Rc::downgrade(hosted), Rc::clone(shared));
     spawn(async move {
-        while shared.loading.get() == Loading::Loaded && !hosted.is_closing() {
+        while shared.loading.get() == Loading::Loaded {
             let Some(at) = shared.window.borrow().next_deadline() else { break };
             let now = now_ms();
             if at > now {
                 timer::sleep(Duration::from_millis((at - now).min(LOOKS_EVERY_MS))).await;
                 continue;
             }
+            let Some(hosted) = hosted.upgrade().filter(|hosted| !hosted.is_closing()) else {
+                break;
+            };
             let rules = rules_of(&owner, &shared.group);
             let ended = shared.window.borrow_mut().on_time(now, &limits_of(&rules));
             if ended {

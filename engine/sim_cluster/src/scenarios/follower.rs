@@ -51,7 +51,7 @@ impl Follower {
         let means = HostResources {
             shards: 1 + self.random.below(2) as usize,
             open_files: 4096,
-            cpus: Vec::new(),
+            utilization: crate::load::alternating(),
             threads: runtime::threads::Threads::default(),
             memory_dir: None,
             on_no_directory: Arc::new(|| panic!("no disk fails")),

@@ -9,6 +9,8 @@ mod controller_scenes;
 #[cfg(test)]
 mod member_scenes;
 #[cfg(test)]
+mod scaling_scenes;
+#[cfg(test)]
 mod scenes;
 #[cfg(test)]
 mod vote_scenes;
@@ -29,7 +31,7 @@ use crate::models::controller_node::{self, CONTROLLER, Node, PORT};
 use crate::shape::{Shape, TopicSettings};
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use broker::config::Config;
-use broker::server::{self, HostResources};
+use broker::server::{self, HostResources, Utilization};
 use model::{BrokerId, TopicId};
 use runtime::random::Random;
 use runtime::simulated::{Disk, Link};
@@ -88,6 +90,8 @@ struct Run {
     wear: Wear,
     /// In the place of the usual ones, for brokers that start from now on.
     settings: Vec<(&'static str, String)>,
+    /// In the place of a random number of shards under an alternating load.
+    scaling: Option<(usize, Utilization)>,
     short_logs: Vec<Rc<ShortLog>>,
     commits: Rc<Commits>,
 }
@@ -200,6 +204,7 @@ impl Run {
         shared.brokers.set(brokers);
         Self {
             settings: shared.shape.settings.clone(),
+            scaling: None,
             short_logs: Vec::new(),
             commits: Rc::default(),
             shared,
@@ -290,12 +295,14 @@ impl Run {
         let settings = BTreeMap::from_iter(settings.into_iter().chain(self.settings.clone()));
         let pairs = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
-        config.journal_bytes = 512 * 1024;
+        config.journal_bytes = 1024 * 1024;
         let disks_fail = self.wear == Wear::Refusals;
+        let usual = (1 + self.random.below(2) as usize, crate::load::alternating());
+        let (shards, utilization) = self.scaling.unwrap_or(usual);
         let means = HostResources {
-            shards: 1 + self.random.below(2) as usize,
+            shards,
             open_files: 4096,
-            cpus: Vec::new(),
+            utilization,
             threads: runtime::threads::Threads::default(),
             memory_dir: self.random.one_in(2).then(|| "/memory".into()),
             on_no_directory: Arc::new(move || assert!(disks_fail, "no disk fails")),

@@ -31,7 +31,7 @@ use std::time::Duration;
 const CLIENTS: u8 = 2;
 /// Times at which something goes wrong.
 const TROUBLES: u64 = 14;
-const JOURNAL_BYTES: u64 = 512 * 1024;
+const JOURNAL_BYTES: u64 = 1024 * 1024;
 /// Everybody is to be done so long after the last trouble.
 const ENDING: Duration = Duration::from_secs(120);
 
@@ -152,7 +152,7 @@ impl Run {
         let means = HostResources {
             shards,
             open_files: 4096,
-            cpus: Vec::new(),
+            utilization: crate::load::alternating(),
             threads: runtime::threads::Threads::default(),
             memory_dir: self.random.one_in(2).then(|| "/memory".into()),
             on_no_directory: Arc::new(move || no_directory.store(true, Ordering::SeqCst)),

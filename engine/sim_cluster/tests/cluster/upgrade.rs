@@ -105,7 +105,7 @@ impl Upgrade {
         let means = HostResources {
             shards,
             open_files: 4096,
-            cpus: Vec::new(),
+            utilization: sim_cluster::alternating(),
             threads: runtime::threads::Threads::default(),
             memory_dir: None,
             on_no_directory: Arc::new(|| ()),

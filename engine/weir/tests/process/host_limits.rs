@@ -28,7 +28,9 @@ fn a_broker_with_fewer_shards_than_cpus_is_pinned_only_on_request() {
         return println!("skipped: this machine has one CPU");
     }
     let (_, all) = affinities(std::process::id()).remove(0);
-    for (setting, of_shard) in [("auto", all.clone()), ("true", cpus[0].to_string())] {
+    let mut preferred = cpus[if cpus.len() < 8 { 0 } else { cpus.len().div_ceil(16) }..].to_vec();
+    runtime::topology::sort_by_preference(&mut preferred);
+    for (setting, of_shard) in [("auto", all.clone()), ("true", preferred[0].to_string())] {
         let data = temporary();
         let args = ["--weir.shards", "1", "--weir.io", "epoll", "--weir.pin.threads", setting];
         let broker = Logged::start(serve(&[], data.path(), &args));

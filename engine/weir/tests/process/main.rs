@@ -24,6 +24,7 @@ mod overload;
 mod power_cut;
 mod records;
 mod reference;
+mod scaling;
 mod secured;
 mod sequences;
 mod shadow;

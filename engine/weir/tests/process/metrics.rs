@@ -277,19 +277,19 @@ fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
 }
 
 #[test]
-fn a_produce_goes_to_another_shard_once_and_comes_back_by_partition() {
+fn a_produce_goes_to_another_shard_once_and_comes_back_once() {
     let free = free_on("127.0.0.11");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
     let hops = || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_shard_hops_total");
     let (mut client, records) = (broker.client(), batch(3, 300));
     client.create("t", 4);
     let (batches, before) = ([0, 1, 2, 3].map(|partition| (partition, &records[..])), hops());
-    for acks in [1, -1] {
-        let frame = client.produce_frame("t", acks, &batches);
+    for _ in 0..2 {
+        let frame = client.produce_frame("t", -1, &batches);
         client.send(&frame);
         assert!(client.receive().is_some());
     }
-    assert_eq!(hops() - before, 2.0 * (1.0 + 2.0));
+    assert_eq!(hops() - before, 2.0 * (1.0 + 1.0));
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl Suite {
             notes.push(format!(
                 "Reread and catch-up: a consumer reads {} records of 1 KiB as fast as possible. \
                  Before each catch-up, the broker's segments are evicted from the page cache. Weir \
-                 still serves the newest records from its tail cache of 64 MiB per shard.",
+                 still serves the newest records from its tail cache, which holds 128 MiB here.",
                 thousands(extent.scaled(READ_RECORDS))
             ));
         }

@@ -16,6 +16,7 @@ use crate::network::request::Request;
 use crate::observe::stages::Stage;
 use crate::replication::leader_throttle;
 use crate::shard::response::Outcome;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::{Message, Shard};
 use auth::acl::Operation;
 use metadata::image::MetadataImage;
@@ -98,10 +99,14 @@ async fn serve(
     let mut moved = None;
     let bytes_asked = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
     let bytes_asked = usize::try_from(bytes_asked).unwrap_or(0);
-    let mut stale = Stale { own: true, others: true };
+    let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
     loop {
         let late = wait_ms == 0 || clock::now() >= deadline;
         if stale != Stale::default() {
+            let _route = shard.routes.enter(Traffic::Fetch).await;
+            if placement != shard.routes.version() {
+                (stale, placement) = (Stale::ALL, shard.routes.version());
+            }
             let reading = Reading {
                 token: open.token,
                 bytes_max: bytes_asked,
@@ -117,7 +122,7 @@ async fn serve(
         }
         if share.others.iter().any(|other| other.is_refreshed) {
             // It brought too little, and its shard would not tell of more.
-            stale = Stale { own: true, others: true };
+            stale = Stale::ALL;
             continue;
         }
         if matches!(part, Part::Copies(id) if !shard.replica_sessions.may_wait(id, open.token)) {
@@ -185,7 +190,7 @@ async fn gather(
     let mut owners = 0u64;
     for (index, asked) in fetch.partitions().enumerate() {
         match image.resolve(asked.topic, asked.partition) {
-            Ok((_, id)) => owners |= 1 << (shard.owner_of(id) % 64),
+            Ok((topic, id)) => owners |= 1 << (shard.owner_in(topic, id) % 64),
             Err(error) => {
                 let why = match fetch.replica_id {
                     0.. => error,

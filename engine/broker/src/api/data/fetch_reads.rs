@@ -19,6 +19,9 @@ use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
 /// What a fetch has read from disks may take so much more memory than twice what it may bring.
 const HELD_BEYOND_BYTES: usize = 1024 * 1024;
 
+/// The number of partitions that one fetch reads from disk in parallel on a shard.
+const READS_AT_A_TIME: usize = 12;
+
 /// How a share is to be read.
 #[derive(Clone, Copy)]
 pub(super) struct Reading {
@@ -111,7 +114,54 @@ pub(super) fn read_cached(
     true
 }
 
-/// As `read_cached`, reading from disk what is not in memory.
+/// One partition's part of `read_with_disk`.
+struct PartitionRead {
+    index: u32,
+    hosted: Hosted,
+    result: FetchResult,
+    offset: Offset,
+    below: Offset,
+    bytes_max: usize,
+    /// The records, if they came from disk.
+    pieces: Vec<SharedBytes>,
+}
+
+impl PartitionRead {
+    async fn read_disk(&mut self) {
+        let Self { offset, below, bytes_max, .. } = *self;
+        if let Err(error) =
+            self.hosted.log.read_disk(offset, bytes_max, below, &mut self.pieces).await
+        {
+            let error = with_remedy(&error);
+            self.hosted.complain(&event!(
+                "Failed to read the log.",
+                offset = offset,
+                error = error
+            ));
+            self.result = FetchResult::refused(ErrorCode::KafkaStorageError);
+        }
+    }
+
+    /// Adds its result to the share, whose pieces from `first_piece` on are its records.
+    fn finish(
+        &self,
+        share: &mut ShardPart,
+        fetch: &FetchRequest<'_>,
+        reading: Reading,
+        first_piece: usize,
+    ) {
+        if share.pieces.len() > first_piece {
+            share.keep_within(first_piece, self.bytes_max);
+            if fetch.replica_id >= 0 {
+                share.keep_whole(first_piece, self.bytes_max);
+                share.shorten_gap(first_piece, self.offset);
+            }
+        }
+        finish(share, &self.hosted, fetch, reading, self.index, self.result, first_piece);
+    }
+}
+
+/// As `read_cached`, reading from disk what is not in memory, several partitions at a time.
 pub(super) async fn read_with_disk(
     shard: &Shard,
     image: &MetadataImage,
@@ -124,42 +174,54 @@ pub(super) async fn read_with_disk(
     share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
     // A few records keep all that was read to find them.
     let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
+    let mut queued: Vec<PartitionRead> = Vec::new();
     for (index, asked) in fetch.partitions().enumerate() {
+        let wanted = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
+        let reserved: usize = queued.iter().map(|read| read.bytes_max).sum();
+        // The first partition with records is read alone, because its first batch may exceed the
+        // limits. Later ones are queued while all of them would fit.
+        let fits = share.bytes + reserved + wanted <= reading.bytes_max;
+        if !queued.is_empty() && (share.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
+            read_queued(&mut queued, fetch, reading, share, &mut may_hold).await;
+        }
         let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
-        let first_piece = share.pieces.len();
+        let (index, first_piece) = (index as u32, share.pieces.len());
         let Some(hosted) = hosted else {
-            share.push(index as u32, FetchResult::refused(shard.why_absent(id)), first_piece);
+            share.push(index, FetchResult::refused(shard.why_absent(id)), first_piece);
             continue;
         };
-        let (mut result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
-        if result.may_have_records()
-            && let Some(bytes_max) = budget(&asked, reading, share)
-        {
-            let offset = Offset(asked.fetch_offset);
-            if hosted.log.read_cached(offset, bytes_max, below, &mut share.pieces) == Read::Miss
-                && may_hold > 0
-            {
-                let read = hosted.log.read_disk(offset, bytes_max, below, &mut share.pieces).await;
-                let held = share.pieces[first_piece..].iter().map(SharedBytes::held_bytes);
-                may_hold = may_hold.saturating_sub(held.sum());
-                if let Err(error) = read {
-                    hosted.complain(&event!(
-                        "Failed to read the log.",
-                        offset = offset,
-                        error = with_remedy(&error)
-                    ));
-                    result = FetchResult::refused(ErrorCode::KafkaStorageError);
-                }
-            }
-            share.keep_within(first_piece, bytes_max);
-            if fetch.replica_id >= 0 {
-                share.keep_whole(first_piece, bytes_max);
-                share.shorten_gap(first_piece, offset);
-            }
+        let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
+        let offset = Offset(asked.fetch_offset);
+        let budget = budget(&asked, reading, share).filter(|_| result.may_have_records());
+        let cached =
+            budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
+        let (bytes_max, pieces) = (budget.unwrap_or(0), Vec::new());
+        let read = PartitionRead { index, hosted, result, offset, below, bytes_max, pieces };
+        match cached == Some(Read::Miss) && may_hold > 0 {
+            true => queued.push(read),
+            false => read.finish(share, fetch, reading, first_piece),
         }
-        finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
     }
+    read_queued(&mut queued, fetch, reading, share, &mut may_hold).await;
     share.hold(memory, share.bytes);
+}
+
+/// Reads the queued partitions in parallel, and takes the memory of their records off `may_hold`.
+async fn read_queued(
+    queued: &mut Vec<PartitionRead>,
+    fetch: &FetchRequest<'_>,
+    reading: Reading,
+    share: &mut ShardPart,
+    may_hold: &mut usize,
+) {
+    runtime::all(queued.iter_mut().map(PartitionRead::read_disk).collect()).await;
+    for mut read in queued.drain(..) {
+        let (first_piece, held) =
+            (share.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
+        *may_hold = may_hold.saturating_sub(held.sum());
+        share.pieces.append(&mut read.pieces);
+        read.finish(share, fetch, reading, first_piece);
+    }
 }
 
 type Hosted = Rc<crate::partitions::hosted_partition::HostedPartition>;
@@ -170,12 +232,12 @@ fn owned(
     fetch: &FetchRequest<'_>,
     asked: &FetchPartition<'_>,
 ) -> Option<(TopicPartition, Option<Hosted>)> {
-    let (_, id) = image.resolve(asked.topic, asked.partition).ok()?;
+    let (topic, id) = image.resolve(asked.topic, asked.partition).ok()?;
     let hosted = || match fetch.may_read_followers() {
         true => shard.replica(id),
         false => shard.hosted(id),
     };
-    (shard.owner_of(id) == shard.id()).then(|| (id, hosted()))
+    (shard.owner_in(topic, id) == shard.id()).then(|| (id, hosted()))
 }
 
 /// Asks the replica: the error, or what may be read below.

@@ -1,7 +1,7 @@
 //! Path: hot. Produce 3-13: v7 zstd, v8 record errors, v9 flexible, v13 topic ids.
 //!
 //! The shard that reads the request appends what it owns and hands the frame, uncopied, to the
-//! shards that own the rest; each answers partition by partition.
+//! shards that own the rest; each returns the results of its partitions.
 
 use crate::api::authorizer::Authorizer;
 use crate::coordinators::transactions::{Target, prove};
@@ -11,6 +11,7 @@ use crate::observe::stages::Stage;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::response::Outcome;
+use crate::shard::routes::Traffic;
 use crate::shard::shard::{Message, Shard};
 use crate::shard::verification::Verifications;
 use auth::acl::Operation;
@@ -46,6 +47,8 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         );
         return Ok(Outcome::Close(why));
     }
+    // The connection has waited for the gate, so this keeps the order of its requests.
+    let _route = shard.routes.enter(Traffic::Produce).await;
     let image = shard.image();
     let authorizer = Authorizer::of(request, || Arc::clone(&image));
     if let Err(error) = check_transactional(&authorizer, &produce) {
@@ -311,7 +314,7 @@ impl Appending<'_> {
                 };
                 Some(ProduceResult::refused(self.authorizer.map_or(error, why), None))
             }
-            Ok((topic, id)) => match self.shard.owner_of(id) {
+            Ok((topic, id)) => match self.shard.owner_in(topic, id) {
                 owner if owner == self.shard.id() => {
                     self.append(index, topic, id, asked, rewriter, rest).await
                 }

@@ -5,8 +5,10 @@
 
 use crate::api::authorizer::Authorizer;
 use crate::api::context::Shares;
+use crate::fetch::pending_requests::Stale;
 use crate::network::request::Request;
 use crate::shard::response::{Outcome, read, respond};
+use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::share_sessions::{Change, ENDS, Member, OPENS};
 use crate::share_groups::acquisition::{Ask, Given, Take};
@@ -105,6 +107,7 @@ async fn fetch(
         let mut ask = ask_of(&member, &moved, said, ends);
         ask.adds = std::mem::take(&mut adds);
         ask.take = (!ends && !only_says).then_some(take);
+        let version = shard.routes.version();
         let mut given = shares.ask(ask).await;
         drop(granted);
         given.retain(Given::is_news);
@@ -121,9 +124,25 @@ async fn fetch(
         let Some((_, stale)) = timer::before(Some(deadline), open.until_moved()).await else {
             return Ok(acknowledged);
         };
-        moved.clone_from(&partitions);
-        moved.retain(|id| if shard.owner_of(*id) == shard.id() { stale.own } else { stale.others });
+        moved = with_news(shard, &partitions, stale, version).await;
     }
+}
+
+/// The partitions to ask again. If the placement has changed since `version`, the shard that
+/// reported news may no longer own them, so all are asked.
+async fn with_news(
+    shard: &Shard,
+    partitions: &[TopicPartition],
+    stale: Stale,
+    version: u64,
+) -> Vec<TopicPartition> {
+    shard.routes.until_open(Traffic::Call).await;
+    let stale = if version == shard.routes.version() { stale } else { Stale::ALL };
+    let has_news = |id: &TopicPartition| match shard.owner_of(*id) == shard.id() {
+        true => stale.own,
+        false => stale.others,
+    };
+    partitions.iter().copied().filter(has_news).collect()
 }
 
 /// Each partition once, with what became of its acknowledgements earlier.

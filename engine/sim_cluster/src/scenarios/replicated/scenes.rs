@@ -56,7 +56,7 @@ impl Run {
     }
 
     /// What the first broker tells the controller after a power cut, and this change of its disk.
-    fn has_all_after_a_crash(&mut self, change: impl FnOnce(&Disk)) -> bool {
+    pub(super) fn has_all_after_a_crash(&mut self, change: impl FnOnce(&Disk)) -> bool {
         let epoch = |run: &Self| run.model().cluster.brokers[&BrokerId(1)].epoch;
         let before = epoch(self);
         self.world.cut_power(self.members[0].machine);

@@ -1,0 +1,65 @@
+//! Takes the state of an idle partition out of one shard, and resumes it on another.
+
+use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
+use crate::partitions::producer_state::ProducerState;
+use crate::partitions::rejected_batches::Refusals;
+use metadata::effective_config::Flushing;
+use partition::{InSyncReplicas, Leader};
+use std::rc::Rc;
+use storage::Log;
+
+/// The state of a partition between two shards, apart from its log.
+pub(crate) struct PartitionHandover {
+    name: Box<str>,
+    leader: Leader,
+    producers: ProducerState,
+    refusals: Refusals,
+    role: Role,
+    in_sync: Option<InSyncReplicas>,
+    flushing: Flushing,
+}
+
+impl HostedPartition {
+    /// Whether a fault or a long operation needs this shard. The controller's decision on an ISR
+    /// change returns to the shard that proposed it.
+    pub(crate) fn is_tied_to_shard(&self) -> bool {
+        let has_proposal = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_proposal);
+        let is_faulty = self.producers.in_doubt.get() || self.is_given_up.get();
+        has_proposal || is_faulty || self.is_closing() || self.log.is_tied_to_shard()
+    }
+
+    /// Whether nothing waits for it, and no task but its flusher holds it. The caller accounts for
+    /// `references` to it.
+    pub(crate) fn can_be_handed_over(self: &Rc<Self>, references: usize) -> bool {
+        let is_unused = Rc::strong_count(self) == references + usize::from(self.flusher_runs.get());
+        let is_settled = self.leader.borrow().durable() == self.log.log_end()
+            && self.written_waiters.borrow().is_empty()
+            && self.committed_waiters.borrow().is_empty();
+        is_unused && is_settled && self.log.can_be_handed_over()
+    }
+
+    /// Takes its state and leaves it closed.
+    pub(crate) fn hand_over(&self, host: &impl Host) -> PartitionHandover {
+        self.closing.set(true);
+        self.log.changed().notify();
+        self.wake_all(host);
+        PartitionHandover {
+            name: self.name.clone(),
+            leader: self.leader.borrow().clone(),
+            producers: self.producers.hand_over(),
+            refusals: self.refusals.hand_over(),
+            role: self.role(),
+            in_sync: self.in_sync.take(),
+            flushing: self.flushing.get(),
+        }
+    }
+}
+
+impl PartitionHandover {
+    pub(crate) fn resume(self, log: Rc<Log>) -> Rc<HostedPartition> {
+        let Self { name, leader, producers, refusals, role, in_sync, flushing } = self;
+        let mut hosted = HostedPartition::new(name, leader, log, producers, flushing, role);
+        (hosted.refusals, hosted.in_sync) = (refusals, in_sync.into());
+        Rc::new(hosted)
+    }
+}

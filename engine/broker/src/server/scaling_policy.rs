@@ -1,0 +1,105 @@
+//! Decides how many shards are active, from the utilization of each. It does no I/O.
+
+/// A shard above this utilization is saturated.
+const SATURATED: f64 = 0.85;
+/// Shards are merged only if each remaining one would stay below this utilization.
+const MERGED_MAX: f64 = 0.6;
+/// The number of samples, net of those below it, that must show a saturated shard.
+const SAMPLES_TO_GROW: u32 = 4;
+/// The number of consecutive samples that must allow a merge. It doubles, up to the maximum, each
+/// time the load returns soon after a merge.
+const SAMPLES_TO_SHRINK: u32 = 40;
+const SAMPLES_TO_SHRINK_MAX: u32 = 2400;
+
+/// The number of active shards doubles from `min` up to `max`, and shrinks by the same steps.
+pub(crate) struct ScalingPolicy {
+    min: usize,
+    max: usize,
+    saturated: u32,
+    underused: u32,
+    samples_to_shrink: u32,
+    samples_since_shrinking: u32,
+}
+
+impl ScalingPolicy {
+    pub(crate) fn new(min: usize, max: usize) -> Self {
+        let (samples_to_shrink, samples_since_shrinking) = (SAMPLES_TO_SHRINK, u32::MAX);
+        Self { min, max, saturated: 0, underused: 0, samples_to_shrink, samples_since_shrinking }
+    }
+
+    /// Takes one sample of each active shard. Returns the new number of them, if it is to change.
+    pub(crate) fn on_sample(&mut self, utilization: &[f64]) -> Option<usize> {
+        let active = utilization.len();
+        self.samples_since_shrinking = self.samples_since_shrinking.saturating_add(1);
+        self.saturated = match active < self.max && utilization.iter().any(|one| *one > SATURATED) {
+            true => self.saturated + 1,
+            false => self.saturated.saturating_sub(1),
+        };
+        let steps = std::iter::successors(Some(self.min), |step| Some(step * 2));
+        let fewer = steps.take_while(|step| *step < active).last();
+        let fewer = fewer.filter(|fewer| merged_peak(utilization, *fewer) < MERGED_MAX);
+        self.underused = if fewer.is_some() { self.underused + 1 } else { 0 };
+        if self.saturated >= SAMPLES_TO_GROW {
+            self.on_growth();
+            return Some((2 * active).min(self.max));
+        }
+        let fewer = fewer.filter(|_| self.underused >= self.samples_to_shrink)?;
+        (self.underused, self.samples_since_shrinking) = (0, 0);
+        Some(fewer)
+    }
+
+    fn on_growth(&mut self) {
+        match std::mem::replace(&mut self.samples_since_shrinking, u32::MAX) {
+            u32::MAX => {}
+            since if since < 4 * self.samples_to_shrink => {
+                self.samples_to_shrink = (2 * self.samples_to_shrink).min(SAMPLES_TO_SHRINK_MAX);
+            }
+            _ => self.samples_to_shrink = SAMPLES_TO_SHRINK,
+        }
+        self.saturated = 0;
+    }
+}
+
+/// The highest utilization if the same work were placed on `fewer` shards.
+fn merged_peak(utilization: &[f64], fewer: usize) -> f64 {
+    let merged = (0..fewer).map(|first| utilization[first..].iter().step_by(fewer).sum());
+    merged.fold(0.0, f64::max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each change of the active shards, with its sample, under a load in cores that spreads evenly.
+    fn changes(min: usize, max: usize, load: impl Iterator<Item = f64>) -> Vec<(usize, usize)> {
+        let (mut policy, mut active) = (ScalingPolicy::new(min, max), min);
+        let decide = |(sample, cores): (usize, f64)| {
+            active = policy.on_sample(&vec![(cores / active as f64).min(1.0); active])?;
+            Some((sample + 1, active))
+        };
+        load.enumerate().filter_map(decide).collect()
+    }
+
+    fn steady(cores: f64, samples: usize) -> impl Iterator<Item = f64> + Clone {
+        std::iter::repeat_n(cores, samples)
+    }
+
+    #[test]
+    fn the_active_shards_follow_the_load_and_not_the_cores() {
+        assert_eq!(changes(1, 128, steady(0.8, 1000)), []);
+        assert_eq!(changes(1, 128, steady(3.0, 1000)), [(4, 2), (8, 4)]);
+        let up_and_down = steady(99.0, 20).chain(steady(0.1, 1000));
+        assert_eq!(
+            changes(3, 14, up_and_down),
+            [(4, 6), (8, 12), (12, 14), (60, 12), (100, 6), (140, 3)]
+        );
+    }
+
+    #[test]
+    fn short_bursts_move_nothing_and_periodic_ones_stop_doing_so() {
+        let bursts = |hot, cold| steady(1.5, hot).chain(steady(0.1, cold)).cycle().take(10_000);
+        assert_eq!(changes(1, 32, bursts(3, 4)), []);
+        let periodic = changes(1, 32, bursts(8, 100));
+        assert!(periodic.len() <= 5 && periodic.last().unwrap().1 == 2, "{periodic:?}");
+    }
+}

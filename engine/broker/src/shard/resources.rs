@@ -1,0 +1,41 @@
+//! Gives a shard its part of the broker's journal space, open files and tail cache.
+
+use crate::network::open_files::SHARE_MIN;
+use crate::observe::logging::warning;
+use crate::shard::shard::Shard;
+use std::sync::atomic::Ordering::Relaxed;
+use storage::TailCache;
+use storage::journal::known::{FILE_BYTES_MIN, JOURNAL_FILES};
+
+impl Shard {
+    /// Applies the parts that follow from the current placement.
+    pub(crate) fn take_resources(&self) {
+        let (placement, config) = (self.routes.placement(), &self.node.config);
+        let part = |total, min| placement.part_of(total, min, self.id());
+        self.logs.resize_journals(part(config.journal_bytes, JOURNAL_FILES * FILE_BYTES_MIN));
+        let files = part(self.node.open_files.of_log_dir as u64, SHARE_MIN as u64);
+        self.homes().iter().for_each(|home| home.keep_open(files as usize));
+        // A broker with one active shard keeps as many recent records as one with two.
+        let counted = placement.active.max(2).min(placement.shards);
+        let fair = match self.id() < placement.active {
+            true => config.tail_cache_bytes * counted / placement.active,
+            false => 0,
+        };
+        self.cache.share(&self.node.cache_budget, fair);
+        let claimable = config.tail_cache_bytes.saturating_sub(TailCache::BYTES_MIN);
+        self.node.cache_budget.set_limit(claimable * counted);
+    }
+
+    /// Releases some of the journal space and memory that this shard holds beyond its part.
+    pub(crate) fn release_excess(&self) {
+        self.logs.shrink_journals();
+        self.cache.trim();
+        if self.cache.is_out_of_shared_memory() && !self.node.told_of_memory.swap(true, Relaxed) {
+            warning!(
+                "The tail cache cannot grow, and writes with acks=1 may wait for the disk, because \
+                 the file system of weir.tail.shared is full; enlarge it or lower \
+                 weir.tail.cache.bytes."
+            );
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The broker spreads a saturating load over its shards, and its budgets hold for all of them.
+
+use crate::common::{Broker, Client, batch, body, free_port, visit_all};
+use model::{ErrorCode, RecordBatch, TopicId};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use wire::ApiKey;
+use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+
+const PRODUCERS: i32 = 8;
+const PARTITIONS: i32 = 2 * PRODUCERS;
+
+fn metric(address: &str, name: &str) -> f64 {
+    let (mut stream, mut page) = (TcpStream::connect(address).unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    stream.read_to_string(&mut page).unwrap();
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap().parse().unwrap()
+}
+
+fn fetch_frame(client: &mut Client, asks: &[FetchAsk], max_wait_ms: i32) -> Vec<u8> {
+    let limits = FetchLimits {
+        max_wait_ms,
+        min_bytes: 1,
+        max_bytes: 1 << 20,
+        partition_max_bytes: 1 << 16,
+        read_committed: false,
+    };
+    client.frame(ApiKey::Fetch, 12, |out| put_request(out, 12, limits, "t", TopicId::ZERO, asks))
+}
+
+/// Pipelines requests for two partitions, and returns their end offset. The batches differ in
+/// size, so that a reordering shows in the offsets.
+fn produce_until(mut client: Client, first: i32, is_done: &AtomicBool) -> i64 {
+    let sizes = || (0..29).map(|number| 1 + number % 4);
+    let mut window = Vec::new();
+    for (number, records) in sizes().enumerate() {
+        let (records, acks) = (batch(records, 10), if number == 7 { -1 } else { 1 });
+        window.extend(client.produce_frame("t", acks, &[(first, &records), (first + 1, &records)]));
+    }
+    let (mut end, mut windows) = (0, 0);
+    while windows > 0 || !is_done.load(Relaxed) {
+        while windows < 3 && !is_done.load(Relaxed) {
+            client.send(&window);
+            windows += 1;
+        }
+        for records in sizes().filter(|_| windows > 0) {
+            assert_eq!(client.produced().unwrap(), [(first, 0, end), (first + 1, 0, end)]);
+            end += i64::from(records);
+        }
+        windows -= windows.min(1);
+    }
+    end
+}
+
+fn consume_until(mut client: Client, is_done: &AtomicBool) {
+    let mut asks: Vec<_> =
+        (0..PARTITIONS).map(|partition| FetchAsk { partition, offset: 0 }).collect();
+    while !is_done.load(Relaxed) {
+        let frame = fetch_frame(&mut client, &asks, 500);
+        client.send(&frame);
+        let payload = client.receive().unwrap();
+        let read = read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
+            assert_eq!(fetched.error, ErrorCode::None);
+            let (ask, mut rest) = (&mut asks[fetched.partition as usize], fetched.records);
+            while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
+                assert_eq!(batch.base_offset().0, ask.offset);
+                (ask.offset, rest) = (batch.last_offset().0 + 1, tail);
+            }
+        });
+        read.unwrap();
+    }
+}
+
+#[test]
+fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_loss() {
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
+    let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
+    broker.client().create("t", PARTITIONS);
+    let (is_done, client) = (&AtomicBool::new(false), || broker.client().patient());
+    // Half of the partitions move with each of the two doublings.
+    let is_spread = || {
+        metric(&metrics, "weir_shards_active") == 4.0
+            && metric(&metrics, "weir_partition_handovers_total") >= f64::from(PARTITIONS * 3 / 4)
+    };
+    let ends: Vec<i64> = std::thread::scope(|scope| {
+        let produce = |number| scope.spawn(move || produce_until(client(), 2 * number, is_done));
+        let producers: Vec<_> = (0..PRODUCERS).map(produce).collect();
+        scope.spawn(move || consume_until(client(), is_done));
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !is_spread() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        std::thread::sleep(Duration::from_millis(200));
+        is_done.store(true, Relaxed);
+        producers.into_iter().map(|producer| producer.join().unwrap()).collect()
+    });
+    assert!(is_spread());
+    broker.kill_and_start_again();
+    for partition in 0..PARTITIONS {
+        let (mut end, ask) = (0, FetchAsk { partition, offset: 0 });
+        let error = visit_all(&mut broker.client().patient(), "t", ask, |batch, offset| {
+            assert_eq!(batch.base_offset().0, offset);
+            end = batch.last_offset().0 + 1;
+        });
+        assert_eq!((error, end), (ErrorCode::None, ends[partition as usize / 2]));
+    }
+}
+
+#[test]
+fn large_waiting_fetches_stay_within_the_request_budgets() {
+    const FETCHES: usize = 100;
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let budget = ["--queued.max.request.bytes", "67108864"];
+    let broker = Broker::start(&[&budget[..], &["--weir.metrics.listen", &metrics]].concat());
+    broker.client().create("t", 1);
+    let resident_mib = || metric(&metrics, "process_resident_memory_bytes") as usize >> 20;
+    let (idle, asks) = (resident_mib(), vec![FetchAsk { partition: 0, offset: 0 }; 18_000]);
+    let wait = |_| {
+        let mut client = broker.client();
+        let frame = fetch_frame(&mut client, &asks, 300_000);
+        client.send(&frame);
+        client
+    };
+    let (_clients, mut peak): (Vec<Client>, _) = ((0..FETCHES).map(wait).collect(), 0);
+    while metric(&metrics, "weir_requests_total{api=\"Fetch\"}") < FETCHES as f64 {
+        peak = peak.max(resident_mib());
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    // Two budgets, and the receive buffer of each connection.
+    let grown = peak.max(resident_mib()) - idle;
+    assert!(grown <= 2 * 64 + FETCHES * 6 / 10, "{grown} MiB");
+}
