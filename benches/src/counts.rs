@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
+mod shard_counts;
+
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
 use model::{TopicId, TopicRef};
 use runtime::fs::TemporaryDir;
@@ -31,7 +33,7 @@ struct Broker {
 }
 
 impl Broker {
-    fn start(shards: &str) -> Self {
+    fn start(shards: &str, active_min: &str) -> Self {
         let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-counts").expect("a directory");
         // An address of its own: on the usual one somebody else may take the port first.
         let free = TcpListener::bind("127.0.0.30:0").and_then(|free| free.local_addr());
@@ -41,6 +43,7 @@ impl Broker {
             ("listeners", "127.0.0.1:0"),
             ("weir.metrics.listen", &metrics.to_string()),
             ("weir.shards", shards),
+            ("weir.shards.active.min", active_min),
             ("weir.tail.cache.bytes", "16777216"),
         ];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -54,7 +57,7 @@ impl Broker {
         });
         serving.expect("a thread");
         let address = receiver.recv().expect("it starts");
-        let mut client = Client::new(TcpStream::connect(address).expect("it listens"), 1 << 20);
+        let mut client = Client::new(TcpStream::connect(address).expect("it listens"), 4 << 20);
         create_topic(&mut client, "t", PARTITIONS);
         Self { client, metrics, _dir: dir }
     }
@@ -70,9 +73,13 @@ impl Broker {
 }
 
 fn main() {
-    let mut one = Broker::start("1");
+    let mut one = Broker::start("1", "1");
     of_one_shard(&mut one.client);
-    of_two_shards(&mut Broker::start("2"));
+    of_two_shards(&mut Broker::start("2", "2"));
+    shard_counts::check(|shards| {
+        let Broker { client, _dir: dir, .. } = Broker::start(&shards.to_string(), "1");
+        (client, dir)
+    });
     println!("I/O back end: {}", runtime::io_backend::selected().name());
 }
 

@@ -1,0 +1,154 @@
+//! Checks that a fixed light load costs the same at 2, 8 and 32 shards. It prints the counts for
+//! the baseline, and panics if more shards exceed a limit relative to two.
+
+use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
+use model::{TopicId, TopicRef};
+use runtime::fs::TemporaryDir;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Instant;
+use wire::ApiKey;
+use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::produce;
+
+const SHARDS: [usize; 3] = [2, 8, 32];
+const PARTITIONS: i32 = 128;
+const ROUNDS: usize = 9;
+const REQUESTS_PER_ROUND: usize = 40;
+
+/// A broker in this process, and what it has cost so far.
+struct Measured {
+    shards: usize,
+    client: Client,
+    dir: TemporaryDir,
+    threads: Vec<PathBuf>,
+    idle_mb: f64,
+    syncs: Vec<u64>,
+    wake_ups: Vec<u64>,
+    cpu_ns: Vec<u64>,
+}
+
+fn threads() -> BTreeSet<PathBuf> {
+    std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|one| one.path()).collect()
+}
+
+fn resident_mb() -> f64 {
+    runtime::process::usage(std::process::id()).expect("Linux").resident_bytes as f64 / 1e6
+}
+
+/// The best round, because other work on the machine only adds to a count or a CPU time.
+fn per_request(rounds: &[u64]) -> f64 {
+    rounds.iter().copied().fold(u64::MAX, u64::min) as f64 / REQUESTS_PER_ROUND as f64
+}
+
+/// The ratio of the best rounds or the median ratio of adjacent rounds, whichever is lower. Noise
+/// seldom raises both, whereas a real cost does.
+fn ratio(rounds: &[u64], base: &[u64]) -> f64 {
+    let pairs = rounds.iter().zip(base);
+    let mut ratios: Vec<f64> =
+        pairs.map(|(one, base)| *one as f64 / (*base).max(1) as f64).collect();
+    ratios.sort_by(f64::total_cmp);
+    ratios[ratios.len() / 2].min(per_request(rounds) / per_request(base))
+}
+
+impl Measured {
+    fn start(shards: usize, start: impl Fn(usize) -> (Client, TemporaryDir)) -> Self {
+        let (threads_before, mb_before) = (threads(), resident_mb());
+        let (mut client, dir) = start(shards);
+        let idle_mb = resident_mb() - mb_before;
+        create_topic(&mut client, "wide", PARTITIONS);
+        // The workers for file I/O come and go, and belong to no shard.
+        let is_shard = |thread: &&PathBuf| {
+            let name = std::fs::read_to_string(thread.join("comm")).unwrap_or_default();
+            name.starts_with("weir-shard") || name.starts_with("broker")
+        };
+        let threads = threads().difference(&threads_before).filter(is_shard).cloned().collect();
+        let (syncs, wake_ups, cpu_ns) = Default::default();
+        Self { shards, client, dir, threads, idle_mb, syncs, wake_ups, cpu_ns }
+    }
+
+    /// The sum over its threads of the number that follows `label` in a file of `/proc`.
+    fn sum(&self, file: &str, label: &str) -> u64 {
+        let of = |thread: &PathBuf| {
+            let text = std::fs::read_to_string(thread.join(file)).ok()?;
+            text.split_once(label)?.1.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        self.threads.iter().filter_map(of).sum()
+    }
+
+    fn totals(&self) -> [u64; 3] {
+        let wake_ups = self.sum("status", "\nvoluntary_ctxt_switches:");
+        [runtime::process_io_counters().syncs, wake_ups, self.sum("schedstat", "")]
+    }
+
+    /// The broker is idle for at least half of the time, however slow the machine is.
+    fn exchange(&mut self, request: &[u8]) -> usize {
+        let began = Instant::now();
+        let bytes = self.client.exchange(request).len();
+        std::thread::sleep(began.elapsed());
+        bytes
+    }
+
+    fn round(&mut self, request: &[u8]) {
+        let before = self.totals();
+        (0..REQUESTS_PER_ROUND).for_each(|_| _ = self.exchange(request));
+        let after = self.totals();
+        let counts = [&mut self.syncs, &mut self.wake_ups, &mut self.cpu_ns];
+        counts.into_iter().enumerate().for_each(|(at, all)| all.push(after[at] - before[at]));
+    }
+
+    /// The size of a fetch of all partitions, of which one lags by 2 MB.
+    fn lagging_fetch_bytes(&mut self) -> usize {
+        let request = produce_frame(&batch(1, 16_000), 1);
+        (0..128).for_each(|_| _ = self.exchange(&request));
+        let end = (ROUNDS * REQUESTS_PER_ROUND) as i64;
+        let asks: Vec<_> =
+            (0..PARTITIONS).map(|partition| FetchAsk { partition, offset: end }).collect();
+        let limits = FetchLimits { max_bytes: 50 << 20, ..FETCH_LIMITS };
+        self.exchange(&frame(ApiKey::Fetch, 12, |out| {
+            fetch::put_request(out, 12, limits, "wide", TopicId::ZERO, &asks);
+        }))
+    }
+
+    fn journal_mb(&self) -> f64 {
+        let files = std::fs::read_dir(self.dir.path().join("journal")).expect("a journal");
+        files.flatten().flat_map(|file| file.metadata()).map(|file| file.len() as f64 / 1e6).sum()
+    }
+}
+
+fn produce_frame(records: &[u8], partitions: i32) -> Vec<u8> {
+    frame(ApiKey::Produce, 9, |out| {
+        let batches = (0..partitions).map(|partition| (partition, records));
+        produce::put_request(out, 9, -1, 60_000, TopicRef::Name("wide"), batches);
+    })
+}
+
+/// `start` starts a broker with a number of shards, and returns its client and log directory.
+pub(crate) fn check(start: impl Fn(usize) -> (Client, TemporaryDir)) {
+    let mut brokers = SHARDS.map(|shards| Measured::start(shards, &start));
+    let request = produce_frame(&batch(1, 200), PARTITIONS);
+    for _ in 0..ROUNDS {
+        brokers.iter_mut().for_each(|broker| broker.round(&request));
+    }
+    let fetched = brokers.each_mut().map(Measured::lagging_fetch_bytes);
+    let [two, ..] = &brokers;
+    for (broker, fetched) in brokers.iter().zip(fetched) {
+        let name = format!("{} shards, 200 B to each of 128 partitions", broker.shards);
+        let per_thousand = |rounds| per_request(rounds) * 1000.0 / f64::from(PARTITIONS);
+        println!("{name}: syncs\t{:.3}", per_thousand(&broker.syncs));
+        println!("{name}: wake-ups\t{:.3}", per_thousand(&broker.wake_ups));
+        let ratio = |of: fn(&Measured) -> &[u64]| ratio(of(broker), of(two));
+        let more_shards = (broker.shards - two.shards).max(1) as f64;
+        for (what, value, limit) in [
+            ("syncs over those of 2 shards", ratio(|one| &one.syncs), 2.0),
+            ("wake-ups over those of 2 shards", ratio(|one| &one.wake_ups), 2.0),
+            ("CPU time over that of 2 shards", ratio(|one| &one.cpu_ns), 1.3),
+            ("journal space over that of 2 shards", broker.journal_mb() / two.journal_mb(), 1.01),
+            ("idle MB per further shard", (broker.idle_mb - two.idle_mb) / more_shards, 2.0),
+            ("1 MiB over the fetch of a lagging partition", 1_048_576.0 / fetched as f64, 1.02),
+        ] {
+            println!("{name}: {what} {value:.2}");
+            assert!(value <= limit, "{name}: {what} is {value:.2}, but the limit is {limit}");
+        }
+    }
+}
