@@ -504,7 +504,9 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     cluster.until(|_| (!is_throttled()).then_some(()));
     // Its moves have ended without it.
     says(&["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"]);
-    assert!(is_throttled() && admin(&drain).status().unwrap().success());
+    cluster.until(|_| is_throttled().then_some(()));
+    let ran = admin(&drain).stderr(Stdio::piped()).output().unwrap();
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     cluster.until(|_| (!is_throttled()).then_some(()));
 }
 

@@ -31,6 +31,12 @@ fn value(metrics: &str, name: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {name} in {metrics}")).parse().unwrap()
 }
 
+/// The messages between shards, apart from those that moved a connection to its shard.
+fn hops_of_requests(address: &str) -> f64 {
+    let metrics = asked(address, b"GET /metrics HTTP/1.1\r\n\r\n");
+    value(&metrics, "weir_shard_hops_total") - value(&metrics, "weir_connections_moved_total")
+}
+
 /// A free port of an address of this machine on which nothing else here listens or connects: on the
 /// usual one another test's broker may be given it before this one's.
 fn free_on(address: &str) -> String {
@@ -262,7 +268,7 @@ fn only_a_consumer_that_keeps_up_with_busy_partitions_lingers() {
 fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
     let free = free_on("127.0.0.14");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
-    let hops = || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_shard_hops_total");
+    let hops = || hops_of_requests(&free);
     let (mut client, records, mut offsets) = (broker.client(), batch(1, 100), [0; 4]);
     client.create("t", 4);
     let before = hops();
@@ -280,7 +286,7 @@ fn a_fetch_that_is_answered_at_once_wakes_nobody_later() {
 fn a_produce_goes_to_another_shard_once_and_comes_back_once() {
     let free = free_on("127.0.0.11");
     let broker = Broker::start(&["--weir.metrics.listen", &free, "--weir.shards", "2"]);
-    let hops = || value(&asked(&free, b"GET /metrics HTTP/1.1\r\n\r\n"), "weir_shard_hops_total");
+    let hops = || hops_of_requests(&free);
     let (mut client, records) = (broker.client(), batch(3, 300));
     client.create("t", 4);
     let (batches, before) = ([0, 1, 2, 3].map(|partition| (partition, &records[..])), hops());
