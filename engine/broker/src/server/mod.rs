@@ -1,6 +1,7 @@
 //! The top layer: startup, listeners, connections and shutdown.
 
 mod acceptor;
+mod binding;
 mod cluster_conversion;
 mod connection;
 mod embedded_controller;

@@ -4,7 +4,7 @@ use crate::api::mail;
 use crate::cluster::member::Member;
 use crate::cluster::overridden;
 use crate::config::Config;
-use crate::config::listeners::{Endpoint, ListenerSetting};
+use crate::config::listeners::Endpoint;
 use crate::coordinators::migration;
 use crate::coordinators::registry::{self, COORDINATORS};
 use crate::fetch::throttle::Throttles;
@@ -23,6 +23,7 @@ use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::replication::checkpoint;
 use crate::server::acceptor::Acceptor;
+use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
 use crate::server::cluster_conversion;
 use crate::server::embedded_controller::{self, EmbeddedController};
 use crate::server::host_limits::HostResources;
@@ -34,19 +35,17 @@ use crate::server::metrics_server;
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
-use crate::shard::advertised_brokers::advertised_id;
-use crate::shard::node::{Node, ServedListener};
+use crate::shard::node::Node;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use crate::shard::shard::{Message, Shard};
 use metadata::image::MetadataImage;
 use model::TopicId;
 use runtime::left_memory::Run;
 use runtime::mailbox::{MeshSeat, Spares, mesh};
-use runtime::process::{self, StopSignals};
+use runtime::process::StopSignals;
 use runtime::socket::Listener;
 use runtime::threads::Threads;
 use runtime::{clock, io_backend, spawn, timer};
-use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
@@ -65,9 +64,6 @@ use storage::{Health, LeftTails, StorageError};
 
 /// A journal that could not begin for want of space is tried again so much later.
 const JOURNAL_RETRY: Duration = Duration::from_secs(5);
-
-/// A port that is taken is tried again for so long.
-const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
 
 /// A callback that receives the listener and metrics addresses once clients can connect.
 pub type Ready<'a> = Box<dyn FnOnce(&[SocketAddr], Option<SocketAddr>) + 'a>;
@@ -159,15 +155,6 @@ async fn serve_controller(
     ended
 }
 
-/// Where the controller of this process listens, and what others are told.
-async fn bind_controller(config: &Config) -> Result<Option<(Listener, Endpoint)>, String> {
-    let Some(here) = &config.controller else { return Ok(None) };
-    let listener = bind_alone(here.listener.address, "listeners").await?;
-    let address = listener.local_address().map_err(|error| error.to_string())?;
-    let told = served_at(&here.listener, &[address]).advertised.remove(0);
-    Ok(Some((listener, told)))
-}
-
 /// Starts it, and has this broker ask it, too: the others may not be where they were.
 fn start_controller(
     config: &mut Config,
@@ -238,11 +225,6 @@ async fn follow(
     // A member may be stopped before it has joined its cluster.
     shard.changed.until(|| (shard.begun.get() || shard.stopping.get()).then_some(())).await;
     acceptor.serve(&shard).await;
-}
-
-fn addresses_of(listeners: &[Listener]) -> Result<Vec<SocketAddr>, String> {
-    let local = listeners.iter().map(Listener::local_address);
-    local.collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 
 /// What shard 0 does: it leads the start of all, and their end. Whether all of them ended cleanly.
@@ -558,131 +540,6 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
     {
         warning!("Failed to remove obsolete journals.", error = error);
     }
-}
-
-/// Listens there, or says why it cannot.
-fn bind(address: SocketAddr, setting: &str, reuse_port: bool) -> Result<Listener, String> {
-    Listener::bind(address, reuse_port).map_err(|error| {
-        let do_what = match error.kind() {
-            ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
-            ErrorKind::AddrNotAvailable => "choose an address of this machine",
-            ErrorKind::PermissionDenied => {
-                "this user may not bind the port, so choose port 1024 or higher"
-            }
-            _ => "choose another address",
-        };
-        format!("cannot listen on {address}: {error}; {do_what} ({setting})")
-    })
-}
-
-/// As `bind`, of a port that nobody else has. The kernel takes a moment to close what a killed program had open.
-async fn bind_alone(address: SocketAddr, setting: &str) -> Result<Listener, String> {
-    let until = clock::now() + PORT_WAITS_MAX;
-    loop {
-        let bound = bind(address, setting, false);
-        if bound.is_ok() || clock::now() >= until {
-            return bound;
-        }
-        timer::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// How many brokers clients are told of.
-fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
-    let told_as = if config.shards_as_brokers { shards } else { 1 };
-    let last_id = advertised_id(config.node_id, told_as - 1);
-    last_id.map(|_| told_as).ok_or_else(|| {
-        format!(
-            "node.id={} is too large to derive broker IDs for {told_as} shards; choose a smaller \
-             one",
-            config.node_id
-        )
-    })
-}
-
-/// Where the shards listen that are told as brokers, each alone there: the first where the setting says, the others on
-/// the ports behind it.
-async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Listener>, String> {
-    let mut own = Vec::new();
-    for shard in 0..shards {
-        let mut address = setting.address;
-        if address.port() > 0 {
-            let port =
-                u16::try_from(shard).ok().and_then(|shard| address.port().checked_add(shard));
-            let port = port.ok_or_else(|| {
-                format!(
-                    "listeners: weir.shards.as.brokers needs {shards} consecutive ports from \
-                     {address}; choose a lower port"
-                )
-            })?;
-            address.set_port(port);
-        }
-        let setting = if shard == 0 { "listeners" } else { "weir.shards.as.brokers" };
-        own.push(bind_alone(address, setting).await?);
-    }
-    Ok(own)
-}
-
-/// A listener, and what its clients are told: `ports` has one for each broker that they are told of.
-fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener {
-    let address = ports[0];
-    let own = Endpoint { host: setting.host.clone(), port: address.port() };
-    let mut advertised = setting.advertised.clone().unwrap_or(own);
-    if advertised.port == 0 {
-        advertised.port = address.port();
-    }
-    if advertised.is_wildcard() {
-        // Kafka does the same for a listener without a host.
-        advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
-        info!(
-            "Advertising this machine's host name; set advertised.listeners to change it.",
-            listener = setting.name,
-            advertised = advertised
-        );
-    }
-    let at = Endpoint { host: setting.host.clone(), port: address.port() };
-    let is_fixed = setting.advertised.as_ref().is_some_and(|told| told.port > 0);
-    let told = |(shard, port): (usize, &SocketAddr)| Endpoint {
-        host: advertised.host.clone(),
-        port: if is_fixed { advertised.port.saturating_add(shard as u16) } else { port.port() },
-    };
-    let advertised = ports.iter().enumerate().map(told).collect();
-    ServedListener { name: setting.name.clone(), protocol: setting.protocol, at, advertised }
-}
-
-async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
-    let Some(address) = config.metrics_listen else { return Ok(None) };
-    bind_alone(address, "weir.metrics.listen").await.map(Some)
-}
-
-/// The listening sockets of a broker.
-struct Bound {
-    /// For each listener, the address of each advertised broker.
-    addresses: Vec<Vec<SocketAddr>>,
-    /// For each shard, a socket for each listener.
-    listeners: Vec<Vec<Listener>>,
-    metrics: Option<Listener>,
-    controller: Option<(Listener, Endpoint)>,
-}
-
-async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
-    let told_as = told_as(config, shards)?;
-    // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
-    let mut probes = Vec::new();
-    for listener in &config.listeners {
-        probes.push(own_ports(listener, told_as).await?);
-    }
-    let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
-    let metrics = bind_metrics(config).await?;
-    let controller = bind_controller(config).await?;
-    drop(probes);
-    // Shards that are not told as brokers share a port.
-    let of_shard = |shard: usize| {
-        let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
-        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
-    };
-    let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
-    Ok(Bound { addresses, listeners, metrics, controller })
 }
 
 async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {

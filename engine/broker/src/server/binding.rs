@@ -1,0 +1,156 @@
+//! Binds a node's listeners, and derives the addresses that it advertises.
+
+use crate::config::Config;
+use crate::config::listeners::{Endpoint, ListenerSetting};
+use crate::observe::logging::info;
+use crate::shard::advertised_brokers::advertised_id;
+use crate::shard::node::ServedListener;
+use runtime::socket::Listener;
+use runtime::{clock, process, timer};
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// A port that is taken is tried again for so long.
+const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
+
+/// Listens there, or says why it cannot.
+fn bind(address: SocketAddr, setting: &str, reuse_port: bool) -> Result<Listener, String> {
+    Listener::bind(address, reuse_port).map_err(|error| {
+        let do_what = match error.kind() {
+            ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
+            ErrorKind::AddrNotAvailable => "choose an address of this machine",
+            ErrorKind::PermissionDenied => {
+                "this user may not bind the port, so choose port 1024 or higher"
+            }
+            _ => "choose another address",
+        };
+        format!("cannot listen on {address}: {error}; {do_what} ({setting})")
+    })
+}
+
+/// As `bind`, of a port that nobody else has. The kernel takes a moment to close what a killed program had open.
+async fn bind_alone(address: SocketAddr, setting: &str) -> Result<Listener, String> {
+    let until = clock::now() + PORT_WAITS_MAX;
+    loop {
+        let bound = bind(address, setting, false);
+        if bound.is_ok() || clock::now() >= until {
+            return bound;
+        }
+        timer::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// How many brokers clients are told of.
+fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
+    let told_as = if config.shards_as_brokers { shards } else { 1 };
+    let last_id = advertised_id(config.node_id, told_as - 1);
+    last_id.map(|_| told_as).ok_or_else(|| {
+        format!(
+            "node.id={} is too large to derive broker IDs for {told_as} shards; choose a smaller \
+             one",
+            config.node_id
+        )
+    })
+}
+
+/// Where the shards listen that are told as brokers, each alone there: the first where the setting says, the others on
+/// the ports behind it.
+async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Listener>, String> {
+    let mut own = Vec::new();
+    for shard in 0..shards {
+        let mut address = setting.address;
+        if address.port() > 0 {
+            let port =
+                u16::try_from(shard).ok().and_then(|shard| address.port().checked_add(shard));
+            let port = port.ok_or_else(|| {
+                format!(
+                    "listeners: weir.shards.as.brokers needs {shards} consecutive ports from \
+                     {address}; choose a lower port"
+                )
+            })?;
+            address.set_port(port);
+        }
+        let setting = if shard == 0 { "listeners" } else { "weir.shards.as.brokers" };
+        own.push(bind_alone(address, setting).await?);
+    }
+    Ok(own)
+}
+
+/// A listener, and what its clients are told: `ports` has one for each broker that they are told of.
+pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> ServedListener {
+    let address = ports[0];
+    let own = Endpoint { host: setting.host.clone(), port: address.port() };
+    let mut advertised = setting.advertised.clone().unwrap_or(own);
+    if advertised.port == 0 {
+        advertised.port = address.port();
+    }
+    if advertised.is_wildcard() {
+        // Kafka does the same for a listener without a host.
+        advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
+        info!(
+            "Advertising this machine's host name; set advertised.listeners to change it.",
+            listener = setting.name,
+            advertised = advertised
+        );
+    }
+    let at = Endpoint { host: setting.host.clone(), port: address.port() };
+    let is_fixed = setting.advertised.as_ref().is_some_and(|told| told.port > 0);
+    let told = |(shard, port): (usize, &SocketAddr)| Endpoint {
+        host: advertised.host.clone(),
+        port: if is_fixed { advertised.port.saturating_add(shard as u16) } else { port.port() },
+    };
+    let advertised = ports.iter().enumerate().map(told).collect();
+    ServedListener { name: setting.name.clone(), protocol: setting.protocol, at, advertised }
+}
+
+async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
+    let Some(address) = config.metrics_listen else { return Ok(None) };
+    bind_alone(address, "weir.metrics.listen").await.map(Some)
+}
+
+/// The listening sockets of a broker.
+pub(super) struct Bound {
+    /// For each listener, the address of each advertised broker.
+    pub(super) addresses: Vec<Vec<SocketAddr>>,
+    /// For each shard, a socket for each listener.
+    pub(super) listeners: Vec<Vec<Listener>>,
+    pub(super) metrics: Option<Listener>,
+    pub(super) controller: Option<(Listener, Endpoint)>,
+}
+
+pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, String> {
+    let told_as = told_as(config, shards)?;
+    // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
+    let mut probes = Vec::new();
+    for listener in &config.listeners {
+        probes.push(own_ports(listener, told_as).await?);
+    }
+    let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
+    let metrics = bind_metrics(config).await?;
+    let controller = bind_controller(config).await?;
+    drop(probes);
+    // Shards that are not told as brokers share a port.
+    let of_shard = |shard: usize| {
+        let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
+        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
+    };
+    let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
+    Ok(Bound { addresses, listeners, metrics, controller })
+}
+
+/// Where the controller of this process listens, and what others are told.
+pub(super) async fn bind_controller(
+    config: &Config,
+) -> Result<Option<(Listener, Endpoint)>, String> {
+    let Some(here) = &config.controller else { return Ok(None) };
+    let listener = bind_alone(here.listener.address, "listeners").await?;
+    let address = listener.local_address().map_err(|error| error.to_string())?;
+    let told = served_at(&here.listener, &[address]).advertised.remove(0);
+    Ok(Some((listener, told)))
+}
+
+pub(super) fn addresses_of(listeners: &[Listener]) -> Result<Vec<SocketAddr>, String> {
+    let local = listeners.iter().map(Listener::local_address);
+    local.collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
