@@ -503,8 +503,10 @@ fn a_drain_that_was_interrupted_is_finished_by_the_same_command() {
     assert!(ran.status.success() && said.contains("broker 3: 0 replicas"), "{said}");
     cluster.until(|_| (!is_throttled()).then_some(()));
     // Its moves have ended without it.
-    says(&["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"]);
-    cluster.until(|_| is_throttled().then_some(()));
+    let set = ["config", "set", "topic", "t", "follower.replication.throttled.replicas=0:1"];
+    let ran = admin(&set).stderr(Stdio::piped()).output().unwrap();
+    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    assert!(is_throttled(), "a setting is visible once its change has returned");
     let ran = admin(&drain).stderr(Stdio::piped()).output().unwrap();
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
     cluster.until(|_| (!is_throttled()).then_some(()));

@@ -289,13 +289,15 @@ fn a_produce_goes_to_another_shard_once_and_comes_back_once() {
     let hops = || hops_of_requests(&free);
     let (mut client, records) = (broker.client(), batch(3, 300));
     client.create("t", 4);
-    let (batches, before) = ([0, 1, 2, 3].map(|partition| (partition, &records[..])), hops());
-    for _ in 0..2 {
-        let frame = client.produce_frame("t", -1, &batches);
+    let batches = [0, 1, 2, 3].map(|partition| (partition, &records[..]));
+    // With acks=1, the writes of the other shard's two partitions may complete in different turns.
+    for (acks, hops_max) in [(-1, 2.0), (1, 3.0), (-1, 2.0)] {
+        let (frame, before) = (client.produce_frame("t", acks, &batches), hops());
         client.send(&frame);
         assert!(client.receive().is_some());
+        let hops = hops() - before;
+        assert!((2.0..=hops_max).contains(&hops), "acks={acks}: {hops}");
     }
-    assert_eq!(hops() - before, 2.0 * (1.0 + 1.0));
 }
 
 #[test]
