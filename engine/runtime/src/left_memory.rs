@@ -45,8 +45,8 @@ impl std::fmt::Display for Run {
     }
 }
 
-/// Makes up to `bytes` of such memory under `dir`, allocated as it is used, for whoever has their data at `owner`. Its name tells
-/// which `run` of a program has made it.
+/// Creates up to `bytes` of shared memory under `dir`, allocated on demand, for the broker whose
+/// log directory is `owner`. The file's name identifies the `run` that created it.
 ///
 /// # Errors
 /// `dir` is on no file system of memory, or that is full; or as open(2).

@@ -29,7 +29,7 @@ const FETCH_EXPANSION: usize = 10;
 pub(crate) struct RequestBudgets<B> {
     /// Of requests that are worked off.
     working: B,
-    /// Of large fetches that are worked off. They may wait briefly, and must not delay producers.
+    /// For large fetches in progress. They may wait briefly, and must not delay producers.
     fetching: B,
     /// Of small ones.
     small: B,

@@ -288,7 +288,7 @@ impl Shard {
         }
     }
 
-    /// The answer holds while the caller has a `Route`, and always for internal topics.
+    /// The owner stays the same while the caller has a `Route`, and always for internal topics.
     pub(crate) fn owner_of(&self, id: TopicPartition) -> usize {
         self.routes.placement().owner(id, self.is_internal(id))
     }

@@ -95,8 +95,8 @@ pub struct LogDir {
     reserve: Arc<Reserve>,
     /// Blocks in which the last bytes of segments go to disk.
     pub(crate) blocks: RefCell<ChunkPool>,
-    /// Memory of large reads: to map it anew costs more than the read. In huge pages, a direct read
-    /// needs less than half the CPU time to pin it.
+    /// Reused buffers for large reads, because mapping a buffer costs more than the read. They are
+    /// in huge pages, which a direct read pins in less than half the CPU time.
     pub(crate) windows: RefCell<ChunkPool>,
     /// How many unused buffers `windows` keeps.
     pub(crate) windows_kept: Cell<usize>,
