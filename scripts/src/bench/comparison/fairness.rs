@@ -8,7 +8,7 @@ const LEVEL_TOLERANCE: f64 = 0.05;
 /// The fraction of the scheduled records that must be acknowledged and consumed within a window.
 const SUSTAINED_SHARE: f64 = 0.97;
 pub(crate) const ROUNDS_MIN: usize = 3;
-const WARM_UP_WINDOWS_MAX: usize = 5;
+const WARM_UP_WINDOWS_MAX: usize = 8;
 /// The number of missed warm-up windows that prove an overload. A single miss may be a disk stall.
 const MISSES_MAX: usize = 2;
 const HALVINGS_MAX: u32 = 3;
@@ -143,7 +143,7 @@ mod tests {
     fn a_warm_up_ends_at_two_consecutive_windows_within_five_percent() {
         assert_eq!(warmed(&[10.0, 10.4]), (WarmUp::Level, 2));
         assert_eq!(warmed(&[37.0, 21.0, 13.5, 13.0]), (WarmUp::Level, 4));
-        assert_eq!(warmed(&[10.6, 10.0, 10.6, 10.0, 10.6]), (WarmUp::NotLevel, 5));
+        assert_eq!(warmed(&[10.6, 10.0].repeat(5)), (WarmUp::NotLevel, 8));
         assert_eq!(warmed(&[10.0, 0.0, 10.0, 10.0]), (WarmUp::Level, 4));
         assert_eq!(warmed(&[0.0, 10.0, 0.0]), (WarmUp::Overloaded, 3));
     }
