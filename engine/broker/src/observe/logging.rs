@@ -1,8 +1,9 @@
-//! The broker's log: `TIME LEVEL [component] Sentence. key=value` lines on standard error.
+//! The broker's log: `TIME LEVEL [component] Sentence. key=value` lines, or JSON, on standard error.
 //!
 //! A dedicated thread writes the lines, so a slow reader never blocks a shard. Lines that overflow
 //! the queue are dropped and counted, and lines that clients can provoke are rate-limited.
 
+use crate::observe::log_json;
 use metadata::image::MetadataImage;
 use model::text::printable;
 use model::{Offset, TopicPartition};
@@ -13,9 +14,9 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Lines that wait to be written.
@@ -23,15 +24,94 @@ const QUEUE_LINES: usize = 4096;
 /// Lines of one cause, and one peer where there is one, that each thread writes in `QUIET`.
 const LINES_MAX: u64 = 10;
 const QUIET: Duration = Duration::from_secs(10);
-/// As long as the end of the process waits for whoever reads.
+/// The longest time that the exiting process waits for the reader of the log.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
-/// Causes and peers that a thread tells apart.
+/// Causes and peers that a thread distinguishes.
 const CAUSES_MAX: usize = 1000;
+
+/// The severity of a line. A level includes the levels that are declared before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// The node lost data or a capability.
+    Error,
+    /// The operator may need to act.
+    Warn,
+    /// The state of the node or the cluster changed.
+    Info,
+    /// Details of single connections and requests.
+    Debug,
+}
+
+impl Level {
+    /// The name in log lines.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Error => "ERROR",
+            Self::Warn => "WARN",
+            Self::Info => "INFO",
+            Self::Debug => "DEBUG",
+        }
+    }
+}
+
+/// The layout of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// `TIME LEVEL [component] Sentence. key=value`.
+    Text,
+    /// One JSON object.
+    Json,
+}
+
+static LEVEL: AtomicU8 = AtomicU8::new(Level::Info as u8);
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Sets the most detailed level that the process logs.
+pub fn set_level(level: Level) {
+    LEVEL.store(level as u8, Ordering::Relaxed);
+}
+
+/// The most detailed level that the process logs.
+#[must_use]
+pub fn level() -> Level {
+    let levels = [Level::Error, Level::Warn, Level::Info, Level::Debug];
+    levels[usize::from(LEVEL.load(Ordering::Relaxed))]
+}
+
+/// Whether the process logs lines of this level.
+#[must_use]
+pub fn is_enabled(level: Level) -> bool {
+    level as u8 <= LEVEL.load(Ordering::Relaxed)
+}
+
+/// Sets the layout of all further lines.
+pub fn set_format(format: Format) {
+    IS_JSON.store(format == Format::Json, Ordering::Relaxed);
+}
+
+/// The current layout of lines.
+#[must_use]
+pub fn format() -> Format {
+    if IS_JSON.load(Ordering::Relaxed) { Format::Json } else { Format::Text }
+}
 
 enum Entry {
     Line(String),
-    /// Tells that everything before is written.
+    Suppressed(Suppressed),
+    /// Requests a confirmation once all earlier entries are written.
     Flush(SyncSender<()>),
+}
+
+/// Lines that the rate limit is suppressing. The writer reports their number at `until`, so that
+/// the end of a burst is counted even if no further line follows it.
+struct Suppressed {
+    until: Nanos,
+    level: Level,
+    module: &'static str,
+    /// The first suppressed event.
+    event: String,
+    lines: Arc<AtomicU64>,
 }
 
 struct Log {
@@ -41,7 +121,7 @@ struct Log {
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
-/// From now on lines are written by a thread. Before, and in programs that end soon, whoever has one writes it.
+/// Starts the thread that writes the lines. Until then, each caller writes its own.
 ///
 /// # Errors
 /// No thread could be started.
@@ -50,31 +130,55 @@ pub(crate) fn start() -> Result<(), String> {
     if LOG.set(Log { queue, dropped: AtomicU64::new(0) }).is_ok() {
         let spawned = thread::spawn("weir-log", None, move || write_for_ever(&lines));
         spawned.map_err(|error| format!("cannot start the thread weir-log: {error}"))?;
-        let tell = std::panic::take_hook();
+        let default_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            tell(panic);
+            match format() {
+                Format::Text => default_hook(panic),
+                Format::Json => {
+                    let mut text = "A thread panicked.".to_owned();
+                    put_field(&mut text, "error", panic);
+                    write(&formatted(Level::Error, "server", &text));
+                }
+            }
             flush();
         }));
     }
     Ok(())
 }
 
+/// A closed standard error is no reason to stop serving.
+fn write(text: &str) {
+    drop(std::io::stderr().lock().write_all(text.as_bytes()));
+}
+
 fn write_for_ever(lines: &Receiver<Entry>) {
-    // A closed standard error is no reason to stop serving.
-    let write = |text: &str| drop(std::io::stderr().lock().write_all(text.as_bytes()));
-    while let Ok(entry) = lines.recv() {
-        let done = match entry {
-            Entry::Line(text) => {
-                write(&text);
-                None
-            }
-            Entry::Flush(done) => Some(done),
+    let mut bursts: Vec<Suppressed> = Vec::new();
+    loop {
+        let entry = match bursts.is_empty() {
+            true => lines.recv().map_err(RecvTimeoutError::from),
+            false => lines.recv_timeout(Duration::from_secs(1)),
         };
+        let mut done = None;
+        match entry {
+            Ok(Entry::Line(text)) => write(&text),
+            Ok(Entry::Suppressed(burst)) => bursts.push(burst),
+            Ok(Entry::Flush(sender)) => done = Some(sender),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let now = clock::now();
+        for burst in bursts.extract_if(.., |burst| done.is_some() || now >= burst.until) {
+            let count = burst.lines.swap(0, Ordering::Relaxed);
+            if count > 0 {
+                let text = format!("{} suppressed={count}", burst.event);
+                write(&formatted(burst.level, burst.module, &text));
+            }
+        }
         let dropped = LOG.get().map_or(0, |log| log.dropped.swap(0, Ordering::Relaxed));
         if dropped > 0 {
             let why =
                 format!("Log lines were dropped because the reader is too slow. lines={dropped}");
-            write(&formatted("WARN", module_path!(), &why));
+            write(&formatted(Level::Warn, module_path!(), &why));
         }
         if let Some(done) = done {
             let _ = done.try_send(());
@@ -82,7 +186,7 @@ fn write_for_ever(lines: &Receiver<Entry>) {
     }
 }
 
-/// Waits until everything said so far is written, or until nobody seems to read it.
+/// Waits until all lines so far are written, or until the reader seems to have stalled.
 pub fn flush() {
     let Some(log) = LOG.get() else { return };
     let until = clock::now() + FLUSH_MAX;
@@ -103,14 +207,20 @@ pub fn flush() {
 }
 
 /// Formats one event as exactly one line, even if it contains a name that a client chose.
-fn formatted(level: &str, module: &str, text: &str) -> String {
+fn formatted(level: Level, module: &str, text: &str) -> String {
     let stamp = storage::tools::inspect::time_of(clock::unix_ms());
-    let component = module.split("::").nth(1).unwrap_or(module);
-    format!("{stamp} {level} [{component}] {}\n", printable(text))
+    let (level, component) = (level.name(), module.split("::").nth(1).unwrap_or(module));
+    match format() {
+        Format::Text => format!("{stamp} {level} [{component}] {}\n", printable(text)),
+        Format::Json => log_json::object(&stamp, level, component, text) + "\n",
+    }
 }
 
 /// Writes one line. `module` is a component, or a module path whose top folder is the component.
-pub fn line(level: &str, module: &str, text: &str) {
+pub fn line(level: Level, module: &str, text: &str) {
+    if !is_enabled(level) {
+        return;
+    }
     let text = formatted(level, module, text);
     if runtime::world::say(&text) {
         return;
@@ -121,51 +231,62 @@ pub fn line(level: &str, module: &str, text: &str) {
                 log.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
-        None => drop(std::io::stderr().lock().write_all(text.as_bytes())),
+        None => write(&text),
     }
 }
 
-/// How often something was said lately.
-struct Said {
+/// The lines of one cause and peer in the current interval of the rate limit.
+struct Recent {
     since: Nanos,
     lines: u64,
+    /// Suppressed lines that no line has reported yet.
+    suppressed: Arc<AtomicU64>,
 }
 
 thread_local! {
-    static SAID: RefCell<BTreeMap<(&'static str, Option<IpAddr>), Said>> = const { RefCell::new(BTreeMap::new()) };
+    static RECENT: RefCell<BTreeMap<(&'static str, Option<IpAddr>), Recent>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// As `line`, but for what is said too often: the first lines of each cause and peer in ten seconds, and then how many
-/// more there were.
+/// Like `line`, but writes only the first lines of each cause and peer in ten seconds, and then the
+/// number of suppressed lines.
 pub(crate) fn limited(
-    level: &str,
-    module: &str,
+    level: Level,
+    module: &'static str,
     cause: &'static str,
     peer: Option<SocketAddr>,
     text: impl FnOnce() -> String,
 ) {
+    if !is_enabled(level) {
+        return;
+    }
     let now = clock::now();
     let key = (cause, peer.map(|peer| peer.ip()));
-    let before = SAID.with_borrow_mut(|said| {
-        if said.len() >= CAUSES_MAX {
-            said.retain(|_, said| now < said.since + QUIET);
+    let (count, until, lines) = RECENT.with_borrow_mut(|all| {
+        if all.len() >= CAUSES_MAX {
+            all.retain(|_, recent| now < recent.since + QUIET);
         }
-        // Of peers beyond those that are told apart, all together.
+        // Peers beyond the limit share one entry.
         let key =
-            if said.len() >= CAUSES_MAX && !said.contains_key(&key) { (cause, None) } else { key };
-        let said = said.entry(key).or_insert(Said { since: now, lines: 0 });
-        let mut more = 0;
-        if now >= said.since + QUIET {
-            more = said.lines.saturating_sub(LINES_MAX);
-            *said = Said { since: now, lines: 0 };
+            if all.len() >= CAUSES_MAX && !all.contains_key(&key) { (cause, None) } else { key };
+        let new = || Recent { since: now, lines: 0, suppressed: Arc::default() };
+        let recent = all.entry(key).or_insert_with(new);
+        if now >= recent.since + QUIET {
+            (recent.since, recent.lines) = (now, 0);
         }
-        said.lines += 1;
-        (said.lines <= LINES_MAX).then_some(more)
+        recent.lines += 1;
+        (recent.lines, recent.since + QUIET, Arc::clone(&recent.suppressed))
     });
-    match before {
-        Some(0) => line(level, module, &text()),
-        Some(more) => line(level, module, &format!("{} suppressed={more}", text())),
-        None => {}
+    if count <= LINES_MAX {
+        return match lines.swap(0, Ordering::Relaxed) {
+            0 => line(level, module, &text()),
+            more => line(level, module, &format!("{} suppressed={more}", text())),
+        };
+    }
+    lines.fetch_add(1, Ordering::Relaxed);
+    if let Some(log) = LOG.get().filter(|_| count == LINES_MAX + 1) {
+        // If the queue is full, the next line of this cause reports the number.
+        let burst = Suppressed { until, level, module, event: text(), lines };
+        let _ = log.queue.try_send(Entry::Suppressed(burst));
     }
 }
 
@@ -191,33 +312,35 @@ macro_rules! event {
     }};
     ($($arg:tt)*) => { format!($($arg)*) };
 }
-macro_rules! info {
-    ($($arg:tt)*) => {{
-        let text = $crate::observe::logging::event!($($arg)*);
-        $crate::observe::logging::line("INFO", module_path!(), &text);
+/// Logs an event at a level. It evaluates no argument if the level is disabled.
+macro_rules! log_at {
+    ($level:ident, $($arg:tt)*) => {{
+        let level = $crate::observe::logging::Level::$level;
+        if $crate::observe::logging::is_enabled(level) {
+            let text = $crate::observe::logging::event!($($arg)*);
+            $crate::observe::logging::line(level, module_path!(), &text);
+        }
     }};
+}
+macro_rules! info {
+    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Info, $($arg)*) };
 }
 macro_rules! warning {
-    ($($arg:tt)*) => {{
-        let text = $crate::observe::logging::event!($($arg)*);
-        $crate::observe::logging::line("WARN", module_path!(), &text);
-    }};
+    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Warn, $($arg)*) };
 }
 macro_rules! error {
-    ($($arg:tt)*) => {{
-        let text = $crate::observe::logging::event!($($arg)*);
-        $crate::observe::logging::line("ERROR", module_path!(), &text);
-    }};
+    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Error, $($arg)*) };
 }
 /// Logs a warning that clients can provoke, rate-limited per call site and peer.
 macro_rules! warning_of {
     ($peer:expr, $($arg:tt)*) => {{
         let cause = concat!(file!(), ":", line!());
         let text = || $crate::observe::logging::event!($($arg)*);
-        $crate::observe::logging::limited("WARN", module_path!(), cause, $peer, text);
+        let level = $crate::observe::logging::Level::Warn;
+        $crate::observe::logging::limited(level, module_path!(), cause, $peer, text);
     }};
 }
-pub(crate) use {error, event, info, warning, warning_of};
+pub(crate) use {error, event, info, log_at, warning, warning_of};
 
 /// A partition's name in log lines, such as `orders-3`. A deleted topic appears by its ID.
 pub(crate) fn partition_name(image: &MetadataImage, id: TopicPartition) -> String {
@@ -231,11 +354,11 @@ pub(crate) fn log_recovery(name: &str, end: Offset, recovered: &storage::Recover
         line(level, "partitions", &event!("{sentence}", partition = name, offset = end));
     };
     if recovered.was_torn {
-        log("INFO", "Truncated a torn write, which was never acknowledged as durable.");
+        log(Level::Info, "Truncated a torn write, which was never acknowledged as durable.");
     }
     if recovered.left_batches_behind {
         log(
-            "WARN",
+            Level::Warn,
             "The shared-memory tail is corrupt or does not continue the log; acks=1 records from \
              this offset on are lost.",
         );
@@ -258,7 +381,7 @@ mod tests {
 
     #[test]
     fn a_name_cannot_forge_a_log_line() {
-        let line = formatted("WARN", "broker::api::data", "a\nb\x1b");
+        let line = formatted(Level::Warn, "broker::api::data", "a\nb\x1b");
         assert!(line.ends_with(" WARN [api] a\\nb\\u{1b}\n"));
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_counts;
 pub(crate) mod dead_letter_counts;
+mod log_json;
 pub mod logging;
 pub mod metrics;
 pub(crate) mod request_counts;

@@ -3,7 +3,7 @@
 
 use crate::config::listeners::Endpoint;
 use crate::config::{Config, ControllerConfig};
-use crate::observe::logging::{limited, line};
+use crate::observe::logging::{Level, limited, line};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
 use metadata::security::SecurityMetadata;
@@ -69,9 +69,9 @@ fn settings(
             balance_every_ms: here.balance_every_ms,
         },
         tell: Arc::new(|is_warning, text| {
-            line(if is_warning { "WARN" } else { "INFO" }, COMPONENT, text)
+            line(if is_warning { Level::Warn } else { Level::Info }, COMPONENT, text)
         }),
-        complain: |text| limited("WARN", COMPONENT, COMPONENT, None, || text.to_owned()),
+        complain: |text| limited(Level::Warn, COMPONENT, COMPONENT, None, || text.to_owned()),
     }
 }
 
@@ -106,7 +106,7 @@ impl EmbeddedController {
     pub(crate) async fn stop(self) {
         self.handle.stop.store(true, Ordering::Relaxed);
         self.thread.join().await;
-        line("INFO", COMPONENT, "The controller has stopped.");
+        line(Level::Info, COMPONENT, "The controller has stopped.");
     }
 }
 
