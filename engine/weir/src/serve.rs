@@ -1,7 +1,7 @@
 //! `weir serve`: turns the command line into a configuration, and runs the broker.
 
-use broker::config::{Config, Kind, SETTINGS, Sources, is_known};
-use broker::observe::logging;
+use broker::config::{Config, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, parse_log_format};
+use broker::observe::logging::{self, Format, Level};
 use broker::server;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use model::text::printable;
@@ -111,14 +111,15 @@ pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
 }
 
 pub(crate) fn run(args: &ArgMatches) -> ExitCode {
-    let fail = |code: u8, why: &str| {
-        let _ = writeln!(std::io::stderr(), "weir: {}", printable(why));
-        ExitCode::from(code)
-    };
-    let mut config = match sources_of(args).and_then(|sources| Config::read(&sources)) {
+    let sources = sources_of(args);
+    let requested = requested_format(args, sources.as_ref().ok());
+    let mut config = match sources.and_then(|sources| Config::read(&sources)) {
         Ok(config) => config,
-        Err(why) => return fail(2, &why),
+        Err(why) => return fail(2, requested, &why),
     };
+    let format = config.log_format;
+    logging::set_format(format);
+    logging::set_level(config.log_level);
     config.warnings.extend(unread_environment());
     let ready = |addresses: &[SocketAddr], metrics: Option<SocketAddr>| {
         let mut out = std::io::stdout();
@@ -132,7 +133,27 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
     };
     let result = server::run(config, Box::new(ready));
     logging::flush();
-    result.map_or_else(|why| fail(1, &why), |()| ExitCode::SUCCESS)
+    result.map_or_else(|why| fail(1, format, &why), |()| ExitCode::SUCCESS)
+}
+
+/// The log format for an error in the configuration, as far as the invalid settings show it.
+fn requested_format(args: &ArgMatches, sources: Option<&Sources>) -> Format {
+    let flag = args.get_one::<String>(LOG_FORMAT).map(String::as_str);
+    let text = sources.and_then(|sources| sources.get(LOG_FORMAT)).or(flag);
+    text.and_then(|text| parse_log_format(text).ok()).unwrap_or(Format::Text)
+}
+
+/// Reports why the node exits. A log collector that expects JSON gets this line as JSON, too.
+fn fail(code: u8, format: Format, why: &str) -> ExitCode {
+    match format {
+        Format::Text => drop(writeln!(std::io::stderr(), "weir: {}", printable(why))),
+        Format::Json => {
+            logging::set_format(format);
+            logging::line(Level::Error, "server", why);
+            logging::flush();
+        }
+    }
+    ExitCode::from(code)
 }
 
 fn sources_of(args: &ArgMatches) -> Result<Sources, String> {

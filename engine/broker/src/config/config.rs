@@ -8,6 +8,7 @@ use crate::config::settings::Setting;
 use crate::config::sources::Sources;
 use crate::config::standalone::STANDALONE;
 use crate::config::values::Values;
+use crate::observe::logging::{Format, Level};
 use auth::authorizer::StandardAuthorizer;
 use client::CommandConfig;
 use coordinator::{
@@ -93,6 +94,11 @@ pub struct Config {
     pub guard: Option<Arc<StandardAuthorizer>>,
     /// Where Prometheus may ask.
     pub metrics_listen: Option<SocketAddr>,
+    /// Whether the metrics also appear under the names of Strimzi's dashboards and kafka_exporter.
+    pub kafka_metric_names: bool,
+    /// The level at startup. A dynamic value can replace it.
+    pub log_level: Level,
+    pub log_format: Format,
     pub node_id: BrokerId,
     pub num_partitions: i32,
     pub auto_create_topics: bool,
@@ -238,6 +244,9 @@ impl Config {
             guard: values.guard()?.map(Arc::new),
             listeners,
             metrics_listen: values.metrics_listen()?,
+            kafka_metric_names: values.kafka_metric_names()?,
+            log_level: values.log_level()?,
+            log_format: values.log_format()?,
             node_id: BrokerId(number("node.id") as i32),
             num_partitions: number("num.partitions") as i32,
             auto_create_topics: values.flag("auto.create.topics.enable")

@@ -10,6 +10,7 @@ pub mod kafka_settings;
 mod limits;
 mod listener_security;
 pub(crate) mod listeners;
+pub(crate) mod observability;
 mod roles;
 mod settings;
 mod sources;
@@ -20,6 +21,7 @@ mod values;
 
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
 pub use limits::{FetchSettings, ListenerLimits};
+pub use observability::{LOG_FORMAT, parse_log_format};
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;

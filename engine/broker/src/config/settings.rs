@@ -93,9 +93,19 @@ settings! {
     "config.providers" = "", Text("NAME[,...]"),
     "Config providers that resolve placeholders such as ${env:NAME}; each needs \
      config.providers.NAME.class.";
+
+    ["Logs and metrics"]
+    "weir.log.level" = "info", Text("error|warn|info|debug"),
+    "The least severe level that the node logs. Case is ignored, and Kafka's FATAL and TRACE mean \
+     error and debug.";
+    "weir.log.format" = "text", Text("text|json"),
+    "Format of the log on standard error. With json, each line is one JSON object.";
     "weir.metrics.listen" = "", Text("HOST:PORT"),
-    "Address of the Prometheus endpoints /metrics and /metrics/groups. If empty, they are \
-     disabled.";
+    "Address of the Prometheus endpoints /metrics and /metrics/groups, and of the health checks \
+     /livez and /readyz. If empty, they are disabled.";
+    "weir.metrics.names" = "weir", Text("weir|kafka"),
+    "With kafka, the node also exports the metric names that Strimzi's dashboards and \
+     kafka_exporter use.";
 
     ["Listeners"]
     "listeners" / "listen" = "127.0.0.1:9092", Text("[NAME://]HOST:PORT[,...]"),
