@@ -21,10 +21,10 @@ use wire::messages::{
     ApiVersionsRequest, ApiVersionsResponse, Message, SaslAuthenticateRequest,
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
+use wire::primitives::Reader;
 
 pub(crate) const CLOSED: &str = "the broker closed the connection";
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The last version in which offsets are of topics by name, and not by id.
 const OFFSETS_BY_NAME: i16 = 9;
 const RECEIVE_CHUNK_BYTES: usize = 4 * 1024 * 1024;
@@ -181,7 +181,7 @@ impl Connection {
 
     async fn negotiate(&mut self) -> Result<(), String> {
         let asked = ApiVersionsRequest::default();
-        let response: ApiVersionsResponse = self.ask_within(&asked, 0, self.patience()).await?;
+        let response: ApiVersionsResponse = self.ask_within(&asked, 0, self.settings.timeout()).await?;
         for api in response.api_keys {
             self.versions.insert(api.api_key, (api.min_version, api.max_version));
         }
@@ -227,11 +227,7 @@ impl Connection {
             key => key.api().version_max,
         };
         let version = self.version(Q::KEY, newest)?;
-        self.ask_within(request, version, self.patience()).await
-    }
-
-    fn patience(&self) -> Duration {
-        self.settings.answer_within.unwrap_or(ANSWER_TIMEOUT)
+        self.ask_within(request, version, self.settings.timeout()).await
     }
 
     /// As `ask`, in a version and within a time of one's own.
@@ -244,24 +240,46 @@ impl Connection {
         version: i16,
         limit: Duration,
     ) -> Result<A, String> {
+        self.send(Q::KEY, version, |out| request.encode(out, version)).await?;
+        let body = self.response(Q::KEY, version, limit).await?;
+        A::decode(&mut Reader::new(&body), version)
+            .map_err(|error| format!("malformed {} response: {error}", Q::KEY.api().name))
+    }
+
+    /// Sends one request, whose body `encode` appends.
+    pub(crate) async fn send(
+        &mut self,
+        key: ApiKey,
+        version: i16,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<(), String> {
         if let Some(renewal) = self.renew_session() {
             renewal.await?;
         }
         let mut out = Vec::new();
-        self.begin(&mut out, Q::KEY, version);
-        request.encode(&mut out, version);
+        self.begin(&mut out, key, version);
+        encode(&mut out);
         finish_frame(&mut out, 0, 0);
         let sent = self.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
-        sent.map_err(|error| format!("sending {} failed: {error}", Q::KEY.api().name))?;
-        let answer = within(limit, self.receive()).await;
-        let seconds = limit.as_secs();
-        let frame = answer
-            .ok_or_else(|| format!("no response to {} within {seconds} s", Q::KEY.api().name))?
-            .map_err(|why| format!("{}: {why}{}", Q::KEY.api().name, self.advice()))?;
+        sent.map_err(|error| format!("sending {} failed: {error}", key.api().name))
+    }
+
+    /// Receives the body of the response to the last request.
+    pub(crate) async fn response(
+        &mut self,
+        key: ApiKey,
+        version: i16,
+        limit: Duration,
+    ) -> Result<SharedBytes, String> {
+        let (name, seconds) = (key.api().name, limit.as_secs_f64());
+        let frame = within(limit, self.receive())
+            .await
+            .ok_or_else(|| format!("no response to {name} within {seconds} s"))?
+            .map_err(|why| format!("{name}: {why}{}", self.advice()))?;
         self.answers += 1;
-        let malformed = |error| format!("malformed {} response: {error}", Q::KEY.api().name);
-        let (_, mut body) = read_response_header(&frame, Q::KEY, version).map_err(malformed)?;
-        A::decode(&mut body, version).map_err(malformed)
+        let (_, body) = read_response_header(&frame, key, version)
+            .map_err(|error| format!("malformed {name} response: {error}"))?;
+        Ok(frame.slice(frame.len() - body.rest().len()..frame.len()))
     }
 
     /// What to do about a broker that hung up.

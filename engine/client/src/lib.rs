@@ -1,6 +1,7 @@
-//! A Kafka client for Weir's own use: connections, and the lookup of leaders and coordinators.
+//! A Kafka client for Weir's own use: connections, the lookup of leaders and coordinators, and
+//! the reading and writing of records.
 //!
-//! In: an address. Out: typed responses. Never: retries that the caller did not request.
+//! In: an address. Out: typed responses. Never: retries beyond the caller's timeout.
 #![forbid(unsafe_code)]
 
 mod blocking;
@@ -12,6 +13,9 @@ mod jaas_file;
 mod leaders;
 mod names;
 mod reach;
+mod reader;
+mod records;
+mod routes;
 mod sasl;
 mod settings;
 mod snapshots;
@@ -28,6 +32,8 @@ pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
 pub use names::addresses_of;
 pub use reach::{is_refused, listens, within};
+pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};
+pub use records::{ConsumedRecord, Header};
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};
 pub use transport::Stream;

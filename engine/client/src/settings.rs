@@ -9,7 +9,7 @@ use auth::jaas::Login;
 use auth::scram::Hash;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,18 @@ impl Settings {
     pub fn plaintext(client_id: &str) -> Self {
         Self { client_id: client_id.to_owned(), ..Self::default() }
     }
+
+    /// How long the client waits for a response, and retries transient failures.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
+        self.answer_within.unwrap_or(Duration::from_secs(30))
+    }
+
+    /// The timeout as the `timeout_ms` field of a request.
+    #[must_use]
+    pub fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.timeout().as_millis()).unwrap_or(i32::MAX)
+    }
 }
 
 /// A file of Kafka's client properties, as `--command-config` names it.
@@ -46,14 +58,27 @@ pub struct CommandConfig {
     pub security: Arc<Security>,
     /// Properties in it that mean nothing here.
     pub unused: Vec<String>,
+    /// The file's `bootstrap.servers`, or librdkafka's `metadata.broker.list`.
+    pub bootstrap_servers: Option<String>,
 }
 
 impl FromStr for CommandConfig {
     type Err = String;
 
+    /// Reads a properties file with the names of the Java client or of librdkafka.
     fn from_str(path: &str) -> Result<Self, String> {
-        let (security, unused) = Security::read(Path::new(path))?;
-        Ok(Self { path: path.into(), security: Arc::new(security), unused })
+        let named = |why: String| format!("{path}: {why}");
+        let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
+        let entries = parse_client_file(&bytes).map_err(named)?;
+        let unused = unused(&entries);
+        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
+        let (mut settings, provided) = normalize(settings).map_err(named)?;
+        let security =
+            Security::of(&settings).map_err(|why| named(properties::hide(&why, &provided)))?;
+        let bootstrap_servers = ["bootstrap.servers", "metadata.broker.list"]
+            .into_iter()
+            .find_map(|name| settings.remove(name).filter(|servers| !servers.is_empty()));
+        Ok(Self { path: path.into(), security: Arc::new(security), unused, bootstrap_servers })
     }
 }
 
@@ -99,32 +124,10 @@ impl std::fmt::Debug for Security {
 const MECHANISMS: &str = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
 
 impl Security {
-    /// Reads a properties file with the names of Kafka's clients; beside it the names that are not used here.
-    ///
-    /// # Errors
-    /// The file, or the property that is wrong, what was expected, and what to do.
-    pub fn read(path: &Path) -> Result<(Self, Vec<String>), String> {
-        let named = |why: String| format!("{}: {why}", path.display());
-        let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
-        let entries = parse_client_file(&bytes).map_err(named)?;
-        let unused = unused(&entries);
-        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
-        Ok((Self::of_client(settings).map_err(named)?, unused))
-    }
-
-    /// Reads a user's client settings, which may have placeholders and librdkafka's names.
-    ///
-    /// # Errors
-    /// The message names the invalid setting and the remedy.
-    fn of_client(settings: BTreeMap<String, String>) -> Result<Self, String> {
-        let (settings, provided) = normalize(settings)?;
-        Self::of(&settings).map_err(|why| properties::hide(&why, &provided))
-    }
-
     /// As these properties say.
     ///
     /// # Errors
-    /// As `read`.
+    /// The message names the invalid setting and the remedy.
     pub fn of(properties: &BTreeMap<String, String>) -> Result<Self, String> {
         let protocol = properties.get("security.protocol").map_or("PLAINTEXT", String::as_str);
         let (has_tls, has_sasl) = match protocol.to_uppercase().as_str() {
@@ -203,7 +206,8 @@ mod tests {
 
     fn of(text: &str) -> Result<Security, String> {
         let entries = parse_client_file(text.as_bytes())?;
-        Security::of_client(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
+        let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
+        Security::of(&normalize(settings)?.0)
     }
 
     #[test]

@@ -1,0 +1,421 @@
+//! Reads partitions of one topic from any Kafka cluster, without a consumer group.
+//!
+//! Open a [`TopicReader`], find offsets with `offsets`, `seek` each partition, then call `poll`.
+
+use crate::connection::Connection;
+use crate::records::{ConsumedRecord, decode};
+use crate::routes::{BACKOFF, Routes};
+use crate::settings::Settings;
+use model::{ErrorCode, TopicId};
+use runtime::buffer::SharedBytes;
+use runtime::clock::{self, Nanos};
+use runtime::timer;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+use wire::ApiKey;
+use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
+use wire::messages::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+use wire::primitives::Reader;
+
+/// The limits and the isolation level of a reader's fetches.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadOptions {
+    /// How long a broker waits for records before it responds without any.
+    pub max_wait: Duration,
+    /// The size limit of one broker's response. A larger first batch is still returned.
+    pub max_bytes: i32,
+    /// The size limit for each partition in a response.
+    pub partition_max_bytes: i32,
+    /// Whether to stop at the last stable offset and skip aborted transactions.
+    pub read_committed: bool,
+}
+
+impl Default for ReadOptions {
+    fn default() -> Self {
+        Self {
+            max_wait: Duration::from_millis(500),
+            max_bytes: 8 * 1024 * 1024,
+            partition_max_bytes: 1024 * 1024,
+            read_committed: false,
+        }
+    }
+}
+
+/// A place in a partition whose offset can be looked up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSpec {
+    /// The log start offset.
+    Earliest,
+    /// The high watermark, or with `read_committed` the last stable offset.
+    Latest,
+    /// The first record at or after this time in ms since the Unix epoch, or else `Latest`.
+    Time(i64),
+}
+
+/// The result of one fetch for one partition.
+#[derive(Clone, Debug)]
+pub struct PartitionRecords {
+    /// The partition.
+    pub partition: i32,
+    /// The records in offset order. Control records and aborted records are left out.
+    pub records: Vec<ConsumedRecord>,
+    /// The reader's new position. It can advance even if `records` is empty.
+    pub next_offset: i64,
+    /// The offset of [`OffsetSpec::Latest`] at the time of the fetch, or -1 if out of range.
+    pub end_offset: i64,
+    /// The position is outside the log. The partition is unassigned until the next `seek`.
+    pub is_out_of_range: bool,
+}
+
+struct Position {
+    offset: i64,
+    /// The time of the first failure since the last successful fetch.
+    failing_since: Option<Nanos>,
+    last_failure: Option<String>,
+}
+
+/// The connection, the version of the request and the body of the response.
+type FetchOutcome = Result<(Connection, i16, SharedBytes), String>;
+
+struct InFlight {
+    offsets: BTreeMap<i32, i64>,
+    response: Pin<Box<dyn Future<Output = FetchOutcome>>>,
+}
+
+/// A reader with at most one fetch in flight for each leader, so that an idle or slow broker does
+/// not delay the others. It follows leader changes, and retries transient failures until
+/// [`Settings::timeout`] has passed. Every method may be cancelled without losing records.
+pub struct TopicReader {
+    routes: Routes,
+    options: ReadOptions,
+    positions: BTreeMap<i32, Position>,
+    in_flight: BTreeMap<String, InFlight>,
+    /// Rotates the order of partitions and brokers, so that a large backlog starves no partition.
+    turn: usize,
+}
+
+impl TopicReader {
+    /// Looks up the topic through HOST:PORT[,...]. No partition is assigned yet.
+    ///
+    /// # Errors
+    /// No broker responds, the topic does not exist, or the ACLs deny access.
+    pub async fn open(
+        bootstrap: &str,
+        settings: &Settings,
+        topic: &str,
+        options: ReadOptions,
+    ) -> Result<Self, String> {
+        let routes = Routes::open(bootstrap, settings, topic).await?;
+        let (positions, in_flight) = (BTreeMap::new(), BTreeMap::new());
+        Ok(Self { routes, options, positions, in_flight, turn: 0 })
+    }
+
+    /// All partitions of the topic, as of the last metadata.
+    #[must_use]
+    pub fn partitions(&self) -> Vec<i32> {
+        self.routes.partitions()
+    }
+
+    /// Loads the metadata again, to discover added partitions.
+    ///
+    /// # Errors
+    /// As `open`.
+    pub async fn refresh(&mut self) -> Result<(), String> {
+        self.routes.refresh().await
+    }
+
+    /// Assigns a partition, or moves its position.
+    pub fn seek(&mut self, partition: i32, offset: i64) {
+        let position = Position { offset, failing_since: None, last_failure: None };
+        self.positions.insert(partition, position);
+    }
+
+    /// Stops reading a partition.
+    pub fn unassign(&mut self, partition: i32) {
+        self.positions.remove(&partition);
+    }
+
+    /// The assigned partitions and the next offset of each.
+    #[must_use]
+    pub fn positions(&self) -> BTreeMap<i32, i64> {
+        self.positions.iter().map(|(partition, position)| (*partition, position.offset)).collect()
+    }
+
+    /// Looks up an offset for each of these partitions.
+    ///
+    /// # Errors
+    /// A partition does not exist, access is denied, or a leader is unavailable until the timeout.
+    pub async fn offsets(
+        &mut self,
+        partitions: &[i32],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<i32, i64>, String> {
+        const LATEST: i64 = -1;
+        const EARLIEST: i64 = -2;
+        partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
+        let time = match spec {
+            OffsetSpec::Earliest => return self.list_offsets(partitions, EARLIEST).await,
+            OffsetSpec::Latest => return self.list_offsets(partitions, LATEST).await,
+            OffsetSpec::Time(time) => time.max(0),
+        };
+        // The end is read first, so that a record appended between the lookups is not skipped.
+        let mut offsets = self.list_offsets(partitions, LATEST).await?;
+        let found = self.list_offsets(partitions, time).await?;
+        offsets.extend(found.into_iter().filter(|(_, offset)| *offset >= 0));
+        Ok(offsets)
+    }
+
+    async fn list_offsets(
+        &mut self,
+        partitions: &[i32],
+        timestamp: i64,
+    ) -> Result<BTreeMap<i32, i64>, String> {
+        let deadline = clock::now() + self.routes.settings.timeout();
+        let mut found = BTreeMap::new();
+        loop {
+            let mut by_leader: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+            let mut failure = None;
+            for &partition in partitions.iter().filter(|index| !found.contains_key(*index)) {
+                match self.routes.leader(partition) {
+                    Some(leader) => by_leader.entry(leader.to_owned()).or_default().push(partition),
+                    None => failure = Some(format!("{} has no leader", self.name(partition))),
+                }
+            }
+            for (leader, partitions) in by_leader {
+                let listed = self.list_at(leader, &partitions, timestamp, &mut found).await?;
+                failure = listed.or(failure);
+            }
+            let Some(failure) = failure else { return Ok(found) };
+            if clock::now() >= deadline {
+                return Err(failure);
+            }
+            timer::sleep(BACKOFF).await;
+            // If this fails, the next attempt reports the unreachable leader.
+            let _ = self.routes.refresh().await;
+        }
+    }
+
+    /// Adds one leader's offsets to `found`. Returns a transient failure as `Ok(Some(..))`.
+    async fn list_at(
+        &mut self,
+        leader: String,
+        partitions: &[i32],
+        timestamp: i64,
+        found: &mut BTreeMap<i32, i64>,
+    ) -> Result<Option<String>, String> {
+        let wanted = |&partition_index: &i32| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let name = self.routes.topic.clone();
+        let request = ListOffsetsRequest {
+            isolation_level: i8::from(self.options.read_committed),
+            topics: vec![ListOffsetsTopic {
+                name,
+                partitions: partitions.iter().map(wanted).collect(),
+            }],
+            timeout_ms: self.routes.settings.timeout_ms(),
+            ..Default::default()
+        };
+        let mut connection = match self.routes.connect(&leader).await {
+            Ok(connection) => connection,
+            Err(why) => return Ok(Some(why)),
+        };
+        let response: ListOffsetsResponse = match connection.ask(&request).await {
+            Ok(response) => response,
+            Err(why) => return Ok(Some(format!("broker {leader}: {why}"))),
+        };
+        let mut failure = format!("broker {leader} omitted a partition from its response");
+        for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            let error = ErrorCode::from_code(result.error_code);
+            if error == ErrorCode::None {
+                found.insert(result.partition_index, result.offset);
+                continue;
+            }
+            failure = connection.refusal("Describe", &self.name(result.partition_index), error);
+            if !error.is_retriable() {
+                return Err(failure);
+            }
+        }
+        self.routes.release(leader, connection);
+        Ok(partitions.iter().any(|index| !found.contains_key(index)).then_some(failure))
+    }
+
+    /// Returns the next response of any leader. The result is empty if nothing arrived within
+    /// about `max_wait`, or if a transient failure is being retried.
+    ///
+    /// # Errors
+    /// Access is denied, a batch is corrupt, or a partition is unavailable until the timeout.
+    pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, String> {
+        self.find_missing_leaders().await?;
+        self.turn = self.turn.wrapping_add(1);
+        self.send_fetches();
+        let (in_flight, turn) = (&mut self.in_flight, self.turn);
+        let next = std::future::poll_fn(|context| {
+            let mut fetches: Vec<_> = in_flight.iter_mut().collect();
+            let first = turn % fetches.len().max(1);
+            fetches.rotate_left(first);
+            for (leader, fetch) in fetches {
+                if let Poll::Ready(outcome) = fetch.response.as_mut().poll(context) {
+                    return Poll::Ready((leader.clone(), outcome));
+                }
+            }
+            Poll::Pending
+        });
+        let until = clock::now() + self.options.max_wait + BACKOFF;
+        let Some((leader, outcome)) = timer::before(Some(until), next).await else {
+            return Ok(Vec::new());
+        };
+        let requested = self.in_flight.remove(&leader).expect("it was polled").offsets;
+        match outcome {
+            Ok((connection, version, body)) => {
+                let results = self.on_response(&connection, &requested, version, &body);
+                self.routes.release(leader, connection);
+                results
+            }
+            Err(why) => {
+                requested.keys().for_each(|partition| self.on_failure(*partition, &why));
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    async fn find_missing_leaders(&mut self) -> Result<(), String> {
+        let is_missing = |partition: &i32| self.routes.leader(*partition).is_none();
+        let missing: Vec<i32> = self.positions.keys().copied().filter(is_missing).collect();
+        let timeout = self.routes.settings.timeout();
+        for &partition in &missing {
+            let name = self.name(partition);
+            let position = self.positions.get_mut(&partition).expect("listed above");
+            if clock::now() >= *position.failing_since.get_or_insert_with(clock::now) + timeout {
+                let why = position.last_failure.as_deref().unwrap_or("it has no leader");
+                return Err(format!("{name} was unavailable for {timeout:?}: {why}"));
+            }
+        }
+        if !missing.is_empty()
+            && self.routes.is_older_than(BACKOFF)
+            && let Err(why) = self.routes.refresh().await
+        {
+            missing.iter().for_each(|partition| self.on_failure(*partition, &why));
+        }
+        Ok(())
+    }
+
+    fn send_fetches(&mut self) {
+        let mut by_leader: BTreeMap<String, Vec<FetchAsk>> = BTreeMap::new();
+        for (&partition, position) in &self.positions {
+            let leader = self.routes.leader(partition);
+            if let Some(leader) = leader.filter(|leader| !self.in_flight.contains_key(*leader)) {
+                let wanted = FetchAsk { partition, offset: position.offset };
+                by_leader.entry(leader.to_owned()).or_default().push(wanted);
+            }
+        }
+        for (leader, mut wanted) in by_leader {
+            let first = self.turn % wanted.len();
+            wanted.rotate_left(first);
+            let offsets = wanted.iter().map(|one| (one.partition, one.offset)).collect();
+            let connecting = self.routes.connect(&leader);
+            let (topic, options) = (self.routes.topic.clone(), self.options);
+            let limit = self.routes.settings.timeout() + options.max_wait;
+            let response = Box::pin(async move {
+                fetch_from(connecting.await?, &topic, &wanted, options, limit).await
+            });
+            self.in_flight.insert(leader, InFlight { offsets, response });
+        }
+    }
+
+    fn on_response(
+        &mut self,
+        connection: &Connection,
+        requested: &BTreeMap<i32, i64>,
+        version: i16,
+        body: &[u8],
+    ) -> Result<Vec<PartitionRecords>, String> {
+        let mut parts = Vec::new();
+        let error = fetch::read_response(Reader::new(body), version, |part| parts.push(part))
+            .map_err(|error| format!("malformed Fetch response: {error}"))?;
+        if error != ErrorCode::None {
+            let why = connection.refusal("Read", &format!("topic {}", self.routes.topic), error);
+            requested.keys().for_each(|partition| self.on_failure(*partition, &why));
+            return if error.is_retriable() { Ok(Vec::new()) } else { Err(why) };
+        }
+        let mut results = Vec::new();
+        for part in parts {
+            let position = self.positions.get(&part.partition).map(|position| position.offset);
+            // A seek or another leader's response may have moved the position since the request.
+            let is_current = |offset: &i64| requested.get(&part.partition) == Some(offset);
+            let Some(offset) = position.filter(is_current) else { continue };
+            if matches!(part.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) {
+                results.push(self.records_in(part, offset)?);
+                continue;
+            }
+            let why = connection.refusal("Read", &self.name(part.partition), part.error);
+            if !part.error.is_retriable() {
+                return Err(why);
+            }
+            self.on_failure(part.partition, &why);
+        }
+        for result in &results {
+            match result.is_out_of_range {
+                true => self.unassign(result.partition),
+                false => self.seek(result.partition, result.next_offset),
+            }
+        }
+        Ok(results)
+    }
+
+    fn records_in(&self, part: Fetched<'_>, offset: i64) -> Result<PartitionRecords, String> {
+        let (records, next_offset) =
+            decode(part.records, offset, part.aborted.collect()).map_err(|error| {
+                let name = self.name(part.partition);
+                format!("cannot read {name} at offset {offset}: {}", error.meaning())
+            })?;
+        let is_out_of_range = part.error == ErrorCode::OffsetOutOfRange;
+        let end_offset = match (is_out_of_range, self.options.read_committed) {
+            (true, _) => -1,
+            (false, true) => part.last_stable_offset,
+            (false, false) => part.high_watermark,
+        };
+        let partition = part.partition;
+        Ok(PartitionRecords { partition, records, next_offset, end_offset, is_out_of_range })
+    }
+
+    fn on_failure(&mut self, partition: i32, why: &str) {
+        self.routes.forget_leader(partition);
+        if let Some(position) = self.positions.get_mut(&partition) {
+            position.failing_since.get_or_insert_with(clock::now);
+            position.last_failure = Some(why.to_owned());
+        }
+    }
+
+    fn name(&self, partition: i32) -> String {
+        format!("partition {}-{partition}", self.routes.topic)
+    }
+}
+
+async fn fetch_from(
+    mut connection: Connection,
+    topic: &str,
+    wanted: &[FetchAsk],
+    options: ReadOptions,
+    limit: Duration,
+) -> FetchOutcome {
+    let limits = FetchLimits {
+        max_wait_ms: i32::try_from(options.max_wait.as_millis()).unwrap_or(i32::MAX),
+        min_bytes: 1,
+        max_bytes: options.max_bytes,
+        partition_max_bytes: options.partition_max_bytes,
+        read_committed: options.read_committed,
+    };
+    let version = connection.version(ApiKey::Fetch, fetch::BY_ID - 1)?;
+    let encode =
+        |out: &mut Vec<u8>| fetch::put_request(out, version, limits, topic, TopicId::ZERO, wanted);
+    connection.send(ApiKey::Fetch, version, encode).await?;
+    let body = connection.response(ApiKey::Fetch, version, limit).await?;
+    Ok((connection, version, body))
+}
