@@ -2,6 +2,7 @@
 
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
+use super::units;
 use super::view::{Format, View, print_line};
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
@@ -58,7 +59,7 @@ pub(crate) enum Verb {
         kind: Kind,
         /// Topic name, broker id or group id; an empty broker id means cluster-wide
         name: String,
-        /// Settings to change
+        /// Settings to change; durations and sizes may have a unit, such as 7d or 1GiB
         #[arg(required = true, value_name = "NAME=VALUE", value_parser = pair)]
         settings: Vec<(String, String)>,
         #[command(flatten)]
@@ -104,7 +105,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             Ok(())
         }
         Verb::Set { kind, name, settings, dry_run } => {
-            let changes = settings.iter().map(|(name, value)| set(name, value)).collect();
+            let change = |(name, value): &(String, String)| {
+                units::setting_value(name, value).map(|value| set(name, &value))
+            };
+            let changes = settings.iter().map(change).collect::<Result<_, _>>()?;
             alter_and_tell(cluster, kind, &name, changes, dry_run.dry_run).await
         }
         Verb::Unset { kind, name, settings, dry_run } => {

@@ -3,8 +3,8 @@
 use super::failures::{all_fine, refused};
 use super::offsets::{EARLIEST, LATEST, Partition, list};
 use super::share_group::{self, ShareOffset};
-use super::streams_group;
 use super::view::{Format, View, print_line};
+use super::{streams_group, units};
 use clap::{ArgGroup, Subcommand};
 use client::Cluster;
 use model::ErrorCode;
@@ -80,9 +80,9 @@ pub(crate) enum Verb {
         /// Reset to this offset
         #[arg(long, group = "to", value_name = "OFFSET")]
         to_offset: Option<i64>,
-        /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, or milliseconds
-        /// since 1970
-        #[arg(long, group = "to", value_name = "TIME", value_parser = time)]
+        /// Reset to the first record at or after this time: 2026-01-31T12:00:00Z, milliseconds
+        /// since 1970, or a duration before now such as 15m
+        #[arg(long, group = "to", value_name = "TIME", value_parser = units::time)]
         to_datetime: Option<i64>,
         /// Shift the offsets by this number; a negative number rewinds
         #[arg(long, group = "to", value_name = "N", allow_negative_numbers = true)]
@@ -91,29 +91,6 @@ pub(crate) enum Verb {
         #[arg(long)]
         execute: bool,
     },
-}
-
-/// Milliseconds since 1970 of a time in UTC, as 2026-01-31T12:00:00Z or 2026-01-31, or as a number.
-fn time(text: &str) -> Result<i64, String> {
-    if let Ok(ms) = text.parse() {
-        return Ok(ms);
-    }
-    let wrong =
-        || "2026-01-31T12:00:00Z, 2026-01-31 or milliseconds since 1970 is expected".to_owned();
-    let (date, clock) = text.trim_end_matches('Z').split_once('T').unwrap_or((text, "00:00:00"));
-    let numbers = |text: &str, by: char| -> Option<Vec<i64>> {
-        text.split(by).map(|part| part.parse().ok()).collect()
-    };
-    let (seconds, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let date = numbers(date, '-').filter(|d| d.len() == 3).ok_or_else(wrong)?;
-    let clock = numbers(seconds, ':').filter(|c| (2..=3).contains(&c.len())).ok_or_else(wrong)?;
-    let ms = format!("{fraction:0<3}")[..3].parse::<i64>().map_err(|_| wrong())?;
-    let days = model::calendar::days_of(date[0], date[1], date[2]).ok_or_else(wrong)?;
-    let second = clock.get(2).copied().unwrap_or(0);
-    if !(0..24).contains(&clock[0]) || !(0..60).contains(&clock[1]) || !(0..61).contains(&second) {
-        return Err(wrong());
-    }
-    Ok(((days * 24 + clock[0]) * 60 + clock[1]) * 60_000 + second * 1000 + ms)
 }
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
@@ -657,21 +634,5 @@ async fn commit(
             )),
             error => Err(refused(group, error.code(), None)),
         },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_read_as_people_write_them() {
-        assert_eq!(time("1700000000000"), Ok(1_700_000_000_000));
-        assert_eq!(time("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
-        assert_eq!(time("2023-11-14T22:13:20.5"), Ok(1_700_000_000_500));
-        assert_eq!(time("1970-01-02"), Ok(86_400_000));
-        for wrong in ["yesterday", "2023-13-01", "2023-11-14T25:00:00Z", "2023-11"] {
-            assert!(time(wrong).is_err(), "{wrong}");
-        }
     }
 }

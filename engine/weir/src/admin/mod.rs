@@ -3,27 +3,32 @@
 //! In: flags. Out: a table or JSON on standard output. Never: broker internals.
 
 mod acl;
+mod bootstrap;
 mod cluster;
 mod config;
+mod connection;
 mod failures;
 mod flags;
 mod group;
 mod offsets;
+mod profiles;
 mod share_group;
 mod streams_group;
 mod topic;
 mod transaction;
+mod units;
 mod user;
 mod view;
 
+pub(crate) use connection::Where;
+
 use crate::admin::view::Format;
 use clap::{Args, FromArgMatches, Subcommand};
-use client::{Cluster, CommandConfig, Settings};
+use client::Cluster;
 use model::text::{Secrets, printable};
 use runtime::{Io, Runtime};
 use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 #[derive(Subcommand)]
 enum Admin {
@@ -48,24 +53,13 @@ enum Admin {
     /// List, add and remove ACLs
     #[command(subcommand)]
     Acl(acl::Verb),
+    /// Save the connection options of a cluster under a name, for --profile
+    #[command(subcommand)]
+    Profile(profiles::Verb),
 }
 
-/// The connection and output options that all admin commands share.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Where {
-    /// Bootstrap brokers to connect to
-    #[arg(
-        long,
-        short = 'b',
-        global = true,
-        env = "WEIR_BOOTSTRAP_SERVER",
-        value_name = "HOST:PORT[,...]",
-        default_value = "127.0.0.1:9092"
-    )]
-    bootstrap_server: String,
-    /// Kafka client properties file with security.protocol, TLS (ssl.*) and SASL (sasl.*) settings
-    #[arg(long, global = true, env = "WEIR_COMMAND_CONFIG", value_name = "FILE")]
-    command_config: Option<CommandConfig>,
+#[derive(Args, Clone, Copy, Debug)]
+struct OutputFlags {
     /// Output format
     #[arg(long, global = true, value_enum, default_value = "table")]
     format: Format,
@@ -81,34 +75,38 @@ pub(crate) fn augment(command: clap::Command) -> clap::Command {
     let command = keeping_about(command, Admin::augment_subcommands);
     let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl"];
     names.into_iter().fold(command, |command, name| {
-        command.mut_subcommand(name, |verb| keeping_about(verb, Where::augment_args))
+        command.mut_subcommand(name, |verb| {
+            keeping_about(keeping_about(verb, Where::augment_args), OutputFlags::augment_args)
+        })
     })
 }
 
 /// Runs the verb if it is one of these.
 pub(crate) fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
+    if let Admin::Profile(verb) = admin {
+        return Some(profiles::run(verb).map_or_else(|why| failed(&why), |()| ExitCode::SUCCESS));
+    }
     let (_, below) = matches.subcommand()?;
     let place = Where::from_arg_matches(below).ok()?;
+    let OutputFlags { format } = OutputFlags::from_arg_matches(below).ok()?;
     let runtime = match Runtime::new(Io::Epoll) {
         Ok(runtime) => runtime,
         Err(error) => return Some(failed(&error.to_string())),
     };
     let done = runtime.block_on(async {
-        let mut settings = Settings::plaintext("weir-admin");
-        if let Some(config) = &place.command_config {
-            settings.security = Arc::clone(&config.security);
-        }
-        let mut cluster = Cluster::open(&place.bootstrap_server, &settings).await?;
+        let (bootstrap, settings) = place.resolve()?;
+        let mut cluster = Cluster::open(&bootstrap, &settings).await?;
         let cluster = &mut cluster;
         match admin {
-            Admin::Topic(verb) => topic::run(cluster, verb, place.format).await,
-            Admin::Group(verb) => group::run(cluster, verb, place.format).await,
-            Admin::Config(verb) => config::run(cluster, verb, place.format).await,
-            Admin::Transaction(verb) => transaction::run(cluster, verb, place.format).await,
-            Admin::Cluster(verb) => cluster::run(cluster, verb, place.format).await,
-            Admin::User(verb) => user::run(cluster, verb, place.format).await,
-            Admin::Acl(verb) => acl::run(cluster, verb, place.format).await,
+            Admin::Topic(verb) => topic::run(cluster, verb, format).await,
+            Admin::Group(verb) => group::run(cluster, verb, format).await,
+            Admin::Config(verb) => config::run(cluster, verb, format).await,
+            Admin::Transaction(verb) => transaction::run(cluster, verb, format).await,
+            Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
+            Admin::User(verb) => user::run(cluster, verb, format).await,
+            Admin::Acl(verb) => acl::run(cluster, verb, format).await,
+            Admin::Profile(_) => unreachable!("it needs no cluster"),
         }
     });
     Some(match done.expect("only the twin stops") {

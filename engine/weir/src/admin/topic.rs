@@ -3,6 +3,7 @@
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
 use super::offsets::{EARLIEST, LATEST, Partition, list};
+use super::units;
 use super::view::{Format, View, print_json, print_line};
 use clap::{ArgAction, Subcommand};
 use client::Cluster;
@@ -44,7 +45,7 @@ pub(crate) enum Verb {
         /// Replication factor (default: the broker's default.replication.factor)
         #[arg(long, short)]
         replication_factor: Option<i16>,
-        /// Topic setting; may be repeated
+        /// Topic setting, such as retention.ms=7d or retention.bytes=1GiB; may be repeated
         #[arg(long, short, value_name = "NAME=VALUE", value_parser = pair, action = ArgAction::Append)]
         config: Vec<(String, String)>,
         /// Succeed if the topic already exists
@@ -91,12 +92,15 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
         Verb::List { internal } => list_topics(cluster, internal, format).await,
         Verb::Describe { topics } => describe(cluster, topics, format).await,
         Verb::Create { topic, partitions, replication_factor, config, if_not_exists, dry_run } => {
-            let setting = |(name, value)| CreatableTopicConfig { name, value: Some(value) };
+            let setting = |(name, value): (String, String)| {
+                let value = Some(units::setting_value(&name, &value)?);
+                Ok(CreatableTopicConfig { name, value })
+            };
             let new = CreatableTopic {
                 name: topic.clone(),
                 num_partitions: partitions,
                 replication_factor,
-                configs: config.into_iter().map(setting).collect(),
+                configs: config.into_iter().map(setting).collect::<Result<_, String>>()?,
                 ..Default::default()
             };
             create(cluster, new, if_not_exists, dry_run.dry_run).await

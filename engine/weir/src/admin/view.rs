@@ -129,6 +129,11 @@ pub(crate) fn print_line(line: &str) {
     print(&format!("{}\n", printable(line)));
 }
 
+/// Prints a warning on standard error.
+pub(crate) fn warn(warning: &str) {
+    let _ = writeln!(std::io::stderr(), "weir: warning: {}", printable(warning));
+}
+
 pub(crate) fn print_json(value: &Value) {
     let text = serde_json::to_string_pretty(value).expect("a value becomes text");
     print_json_text(&format!("{text}\n"));

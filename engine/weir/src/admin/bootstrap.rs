@@ -1,0 +1,57 @@
+//! Validates a list of bootstrap brokers.
+
+use super::view::warn;
+use model::text::redacted;
+
+/// Returns the list as HOST:PORT[,...]. As in the Java client, a prefix such as `PLAINTEXT://` is
+/// accepted and has no effect. An invalid entry is only a warning if another entry is valid.
+pub(super) fn normalize(servers: &str) -> Result<String, String> {
+    let (mut valid, mut problems) = (Vec::new(), Vec::new());
+    for entry in servers.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+        match address_in(entry) {
+            Ok(address) => valid.push(address),
+            Err(why) => problems.push(format!("broker address {}: {why}", redacted(entry))),
+        }
+    }
+    if valid.is_empty() {
+        let empty = || format!("{servers:?} is not a broker address; use HOST:PORT");
+        return Err(problems.into_iter().next().unwrap_or_else(empty));
+    }
+    problems.iter().for_each(|problem| warn(problem));
+    Ok(valid.join(","))
+}
+
+fn address_in(entry: &str) -> Result<&str, String> {
+    let address = entry.split_once("://").map_or(entry, |(_, address)| address);
+    if address.contains('@') {
+        return Err("credentials belong in the file of --command-config".to_owned());
+    }
+    match address.rsplit_once(':').filter(|_| !address.ends_with(']')) {
+        None => Err(format!("the port is missing; use HOST:PORT, such as {address}:9092")),
+        Some(("", _)) => Err("the host is missing; use HOST:PORT".to_owned()),
+        Some((_, port)) if !port.parse::<u16>().is_ok_and(|port| port > 0) => {
+            Err("the port must be a number from 1 to 65535".to_owned())
+        }
+        Some(_) => Ok(address),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_prefix_is_dropped_and_a_missing_port_is_named() {
+        assert_eq!(normalize("PLAINTEXT://a:1, [::1]:2,").as_deref(), Ok("a:1,[::1]:2"));
+        for (servers, named) in [
+            ("localhost", "localhost:9092"),
+            ("SSL://[::1]", "[::1]:9092"),
+            (":9092", "host is missing"),
+            ("a:99999", "65535"),
+            ("", "HOST:PORT"),
+        ] {
+            assert!(normalize(servers).unwrap_err().contains(named), "{servers}");
+        }
+        assert!(!normalize("kafka://me:hunter2@a:1").unwrap_err().contains("hunter2"));
+    }
+}
