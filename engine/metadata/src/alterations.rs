@@ -3,6 +3,7 @@
 use crate::changes::Refusal;
 use crate::effective_config::{EffectiveConfig, SettingValues};
 use crate::group_settings;
+use crate::log_level::LOG_LEVEL;
 use crate::topic_settings::{self, Kind, TOPIC_SETTINGS, TopicSetting};
 use model::limits::SETTING_BYTES_MAX;
 use model::{ErrorCode, ids};
@@ -30,6 +31,10 @@ const SUBTRACT: i8 = 3;
 /// The setting that holds back moves between the directories of a broker.
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The limit on connections to the broker.
+pub const CONNECTIONS_MAX: &str = "max.connections";
+/// The time for which the broker gathers batches for a caught-up consumer.
+pub const FETCH_LINGER: &str = "weir.fetch.linger.ms";
 /// The limit on connections from one address.
 pub const PER_IP: &str = "max.connections.per.ip";
 /// The addresses that have their own limit.
@@ -37,6 +42,27 @@ pub const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// What only brokers have, and what can be set while they run.
 const OF_BROKERS: &[TopicSetting] = &[
+    TopicSetting {
+        name: LOG_LEVEL,
+        from_broker: None,
+        default: "info",
+        kind: Kind::LogLevel,
+        about: "The least severe level that the broker logs",
+    },
+    TopicSetting {
+        name: FETCH_LINGER,
+        from_broker: None,
+        default: "1",
+        kind: Kind::Number(0, 100),
+        about: "The maximum time for which the broker gathers batches for a caught-up consumer",
+    },
+    TopicSetting {
+        name: CONNECTIONS_MAX,
+        from_broker: None,
+        default: "2147483647",
+        kind: Kind::Number(1, i32::MAX as i64),
+        about: "The maximum number of connections to the broker",
+    },
     TopicSetting {
         name: PER_IP,
         from_broker: None,
@@ -74,9 +100,17 @@ const OF_BROKERS: &[TopicSetting] = &[
     },
 ];
 
-/// One warning for each setting from a file or flag that a different cluster-wide dynamic value overrides.
+/// As `overridden_on_broker`, for a node that is only a controller. It applies only the topic defaults.
 #[must_use]
 pub fn overridden_settings(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
+    let mut applied = in_force.clone();
+    applied.retain(|name, _| OF_BROKERS.iter().all(|setting| setting.name != name));
+    overridden_on_broker(configured, &applied)
+}
+
+/// One warning for each setting from a file or flag that a different cluster-wide dynamic value overrides.
+#[must_use]
+pub fn overridden_on_broker(configured: &SettingValues, in_force: &SettingValues) -> Vec<String> {
     let warning = |(name, value): (&String, &String)| {
         // Other dynamic values have no effect here, and they may be secret.
         setting_of(RESOURCE_BROKER, name).ok()?;

@@ -2,6 +2,7 @@
 //! DescribeConfigs shows. A change takes effect with the next image.
 
 use crate::duration::duration_ms;
+use crate::log_level;
 use model::TopicName;
 use model::limits::{SEGMENT_BYTES_MIN, SETTING_BYTES_MAX, STRING_BYTES_MAX};
 
@@ -43,6 +44,8 @@ pub enum Kind {
     TopicName,
     /// A list of `IP:COUNT`.
     AddressLimits,
+    /// A log level in Weir's or Kafka's spelling.
+    LogLevel,
 }
 
 impl Kind {
@@ -51,9 +54,12 @@ impl Kind {
     pub fn code(&self) -> i8 {
         match self {
             Self::Flag | Self::Off => 1,
-            Self::Word(_) | Self::Version | Self::Start | Self::TopicName | Self::AddressLimits => {
-                2
-            }
+            Self::Word(_)
+            | Self::Version
+            | Self::Start
+            | Self::TopicName
+            | Self::AddressLimits
+            | Self::LogLevel => 2,
             Self::Number(_, high) if *high <= i64::from(i32::MAX) => 3,
             Self::Number(..) => 5,
             Self::Ratio => 6,
@@ -71,7 +77,7 @@ impl Kind {
             if words.contains(&word) {
                 return Ok(word.to_owned());
             }
-            Err(format!("{} is expected", words.join(", ")))
+            Err(format!("{} is expected", alternatives(words)))
         };
         match self {
             Self::Number(low, high) => match value.parse::<i64>() {
@@ -124,6 +130,7 @@ impl Kind {
                 let are_ips = address_limits(value)?.iter().all(is_ip);
                 are_ips.then(|| value.to_owned()).ok_or_else(|| "use IP addresses here".to_owned())
             }
+            Self::LogLevel => log_level::canonical(value).map(str::to_owned),
             Self::Word(words) => one_of(words, value),
             // None of them.
             Self::Words(_) if value.is_empty() => Ok(String::new()),
@@ -132,6 +139,14 @@ impl Kind {
                 Ok(read.collect::<Result<Vec<_>, _>>()?.join(","))
             }
         }
+    }
+}
+
+/// Joins words as in `a, b or c`.
+fn alternatives(words: &[&str]) -> String {
+    match words {
+        [others @ .., last] if !others.is_empty() => format!("{} or {last}", others.join(", ")),
+        _ => words.concat(),
     }
 }
 
@@ -373,6 +388,18 @@ mod tests {
         assert!(read(name, &all(2_000)).unwrap_err().ends_with("the limit is 32767"));
         let long = " ".repeat(SETTING_BYTES_MAX) + "delete";
         assert!(read("cleanup.policy", &long).unwrap_err().ends_with("the limit is 4096"));
+    }
+
+    #[test]
+    fn an_invalid_word_is_rejected_with_the_alternatives() {
+        for (name, expected) in [
+            ("cleanup.policy", ": delete or compact is expected"),
+            ("weir.durability", ": acks, memory, os or disk is expected"),
+            ("remote.storage.enable", ": false is expected"),
+        ] {
+            let error = read(name, "Compact").unwrap_err();
+            assert!(error.ends_with(expected), "{error}");
+        }
     }
 
     #[test]

@@ -42,9 +42,7 @@ macro_rules! checked {
                     Outcome::Respond(frame) => frame,
                     other => return Ok(other),
                 };
-                let (_, mut body) =
-                    read_response_header(&frame[0][4..], ApiKey::$key, request.version)?;
-                answer = Message::decode(&mut body, request.version)?;
+                answer = decode_response(&frame, request.version)?;
             }
             answer.responses.extend(refused);
             Ok(respond(shard, request.response_to(), &answer))
@@ -64,8 +62,17 @@ fn as_changes(configs: &[AlterableConfig]) -> Vec<IncrementalConfig> {
     configs.iter().cloned().map(set).collect()
 }
 
+/// Decodes the response to a control request, which is one piece that starts with its length.
+pub(crate) fn decode_response<M: Message>(
+    frame: &[SharedBytes],
+    version: i16,
+) -> Result<M, WireError> {
+    let (_, mut body) = read_response_header(&frame[0][4..], M::KEY, version)?;
+    M::decode(&mut body, version)
+}
+
 /// The same request with another body.
-fn with_body(request: &Request, body: &impl Message) -> Request {
+pub(crate) fn with_body(request: &Request, body: &impl Message) -> Request {
     let mut payload = request.payload[..request.body_at as usize].to_vec();
     body.encode(&mut payload, request.version);
     Request { payload: SharedBytes::copy_of(&payload), ..request.clone() }

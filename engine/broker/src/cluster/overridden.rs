@@ -7,7 +7,7 @@ use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
 use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
-use metadata::alterations::{RESOURCE_BROKER, SET, overridden_settings, setting_of};
+use metadata::alterations::{RESOURCE_BROKER, SET, overridden_on_broker, setting_of};
 use model::ErrorCode;
 use runtime::timer;
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub(crate) async fn reconcile(shard: &Shard) {
     {
         in_force.insert(MIN_ISR.to_owned(), raised.to_string());
     }
-    for line in overridden_settings(&shard.node.config.set, &in_force) {
+    for line in overridden_on_broker(&shard.node.config.set, &in_force) {
         warning!("{line}");
     }
 }

@@ -1,7 +1,7 @@
-//! Parses the settings of the log and of metric names.
+//! The settings of the log and of metric names.
 
 use crate::config::values::Values;
-use crate::observe::logging::{Format, Level};
+use crate::observe::logging::{self, Format, Level, info};
 use metadata::log_level::{self, LOG_LEVEL};
 
 /// The setting that selects text or JSON lines.
@@ -16,6 +16,17 @@ pub(crate) fn parse_log_level(text: &str) -> Result<Level, String> {
         "info" => Level::Info,
         _ => Level::Debug,
     })
+}
+
+/// Changes the level of the running node. `cause` names the setting or the client in the log.
+pub(crate) fn change_log_level(to: Level, cause: &str) {
+    let from = logging::level();
+    if from != to {
+        // The line appears if either of the two levels includes it.
+        logging::set_level(from.max(to));
+        info!("Changed the log level.", from = from.name(), to = to.name(), by = cause);
+        logging::set_level(to);
+    }
 }
 
 /// Parses a value of `weir.log.format`.

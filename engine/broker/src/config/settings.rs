@@ -1,6 +1,7 @@
 //! Every setting of the broker, declared once: flags, TOML keys, `--help` and DescribeConfigs.
 
 use Kind::{Flag, Int, Long, OfTopics, Secret, Text};
+use metadata::log_level::{self, LOG_LEVEL};
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::limits::{PARTITIONS_PER_TOPIC_MAX, SEGMENT_BYTES_MIN};
 
@@ -482,7 +483,8 @@ settings! {
     ["Connections and requests"]
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),
     "Maximum number of connections to the broker, capped at half of the open file limit. \
-     Additional connections wait.";
+     Additional connections wait, except on the inter-broker listener of a broker with several \
+     listeners.";
     "max.connections.per.ip" = "2147483647", Int("N", 0, INT_MAX),
     "Maximum number of connections from one IP address. Additional connections are closed.";
     "max.connections.per.ip.overrides" = "", Text("HOST:N[,...]"),
@@ -571,6 +573,10 @@ impl Setting {
                 let is = |word: &&str| value.eq_ignore_ascii_case(word);
                 let found = ["true", "false"].into_iter().find(is).map(str::to_owned);
                 found.ok_or_else(|| "is neither true nor false".to_owned())
+            }
+            Text(_) if name == LOG_LEVEL => {
+                let level = log_level::canonical(value).map(str::to_owned);
+                level.map_err(|why| format!("is not a log level; {why}"))
             }
             Text(_) | Secret(_) | OfTopics(_) => Ok(value.to_owned()),
         };

@@ -5,6 +5,7 @@
 
 use crate::network::slots::{Slot, Slots};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// For signals, metrics, the catalog, and what is only open for a moment.
 const RESERVED: usize = 64;
@@ -21,7 +22,10 @@ pub(crate) const LIMIT_IS_LOW: u64 = 4096;
 pub(crate) struct OpenFiles {
     /// By the logs of all shards in one directory.
     pub(crate) of_log_dir: usize,
-    pub(crate) connections_max: usize,
+    /// The number of connections that the open file limit allows.
+    pub(crate) connection_files: usize,
+    /// The value of `max.connections` that is in force.
+    connections_limit: AtomicUsize,
     connections: Arc<Slots>,
 }
 
@@ -45,21 +49,38 @@ impl OpenFiles {
     ) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let rest = (limit - limit / 2).saturating_sub(reserved(log_dirs, shards));
-        let connections_max = connections_max.min(rest.max(SHARE_MIN));
+        let connection_files = rest.max(SHARE_MIN);
         Self {
             of_log_dir: (limit / 2 / log_dirs).max(SHARE_MIN),
-            connections_max,
-            connections: Slots::new(connections_max),
+            connection_files,
+            connections_limit: AtomicUsize::new(connections_max),
+            connections: Slots::new(connection_files),
         }
     }
 
     /// The connections there are.
     pub(crate) fn connections(&self) -> usize {
-        self.connections_max - self.connections.free()
+        self.connection_files - self.connections.free()
+    }
+
+    /// The number of connections from which on new ones wait.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.connections_limit.load(Relaxed).min(self.connection_files)
+    }
+
+    /// Applies a new `max.connections`. Open connections above it stay open.
+    pub(crate) fn limit_connections(&self, limit: usize) {
+        self.connections_limit.store(limit, Relaxed);
     }
 
     /// A place for one more connection, if there is one.
     pub(crate) fn connect(&self) -> Option<Slot> {
+        // The check follows the count, so that two shards cannot both take the last slot.
+        self.connections.take().filter(|_| self.connections() <= self.connections_max())
+    }
+
+    /// As `connect`, for a connection to which only the open file limit applies.
+    pub(crate) fn connect_exempt(&self) -> Option<Slot> {
         self.connections.take()
     }
 }
@@ -72,12 +93,12 @@ mod tests {
     fn logs_and_connections_never_want_more_than_the_limit() {
         for (limit, log_dirs, shards) in [(1024, 1, 2), (20_000, 3, 8), (1 << 20, 1, 1)] {
             let files = OpenFiles::divide(limit, log_dirs, shards, usize::MAX);
-            let wanted = files.of_log_dir * log_dirs + files.connections_max;
+            let wanted = files.of_log_dir * log_dirs + files.connections_max();
             let wanted = wanted + reserved(log_dirs, shards);
             assert!(wanted as u64 <= limit, "{wanted} of {limit}");
             assert!(wanted as u64 > limit * 9 / 10, "{wanted} of {limit}: some are never used");
         }
-        assert_eq!(OpenFiles::divide(u64::MAX, 1, 1, 50).connections_max, 50);
+        assert_eq!(OpenFiles::divide(u64::MAX, 1, 1, 50).connections_max(), 50);
         assert_eq!(OpenFiles::divide(10, 1, 4, 50).of_log_dir, SHARE_MIN);
     }
 
@@ -89,5 +110,11 @@ mod tests {
         drop(one);
         let three = files.connect();
         assert!(three.is_some() && files.connect().is_none());
+        assert!(files.connect_exempt().is_some());
+        files.limit_connections(3);
+        assert!(files.connect().is_some());
+        files.limit_connections(1);
+        drop(two);
+        assert!(files.connect().is_none() && files.connections() == 1);
     }
 }

@@ -168,12 +168,18 @@ impl Acceptor {
 async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
     let (files, config) = (&shard.node.open_files, &shard.node.config);
     let listener_max = config.listener_limits[listener].connections_max;
+    // As in Kafka, clients at the limit cannot keep other brokers or the operator out.
+    let is_exempt = config.listeners.len() > 1 && shard.node.is_for_brokers(listener as u16);
+    let connect = || match is_exempt {
+        true => files.connect_exempt().ok_or(files.connection_files),
+        false => files.connect().ok_or_else(|| files.connections_max()),
+    };
     let mut told_at = None;
     loop {
         let limit = match shard.node.peers.connect(Scope::Listener(listener), listener_max) {
-            Some(of_listener) => match files.connect() {
-                Some(place) => return Some((place, of_listener)),
-                None => files.connections_max,
+            Some(of_listener) => match connect() {
+                Ok(place) => return Some((place, of_listener)),
+                Err(limit) => limit,
             },
             None => listener_max,
         };

@@ -1,5 +1,6 @@
 //! DescribeConfigs 1-4: v3 documentation and types, v4 flexible.
 
+use crate::api::configs::broker_loggers;
 use crate::api::context::Topics;
 use crate::metadata::broker_settings;
 use crate::metadata::named::each_once;
@@ -50,10 +51,7 @@ pub(crate) async fn handle(
             }
             RESOURCE_TOPIC => topic(topics, &resource.resource_name, shown),
             RESOURCE_BROKER => broker(topics, &resource.resource_name, shown),
-            // There are such things, and nothing about them can be set.
-            RESOURCE_BROKER_LOGGER => {
-                broker(topics, &resource.resource_name, shown).map(|_| vec![])
-            }
+            RESOURCE_BROKER_LOGGER => broker_loggers::describe(topics, &resource.resource_name),
             RESOURCE_GROUP => group(topics, &resource.resource_name, shown),
             RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
             _ => Err((ErrorCode::InvalidRequest, "The resource type is not supported.")),

@@ -1,4 +1,5 @@
-//! ListConfigResources 0-1 (KIP-1142): topics, groups with settings of their own, and this broker.
+//! ListConfigResources 0-1 (KIP-1142): topics, groups with settings of their own, and this broker
+//! with its logger.
 
 use crate::api::context::Topics;
 use crate::network::request::Request;
@@ -52,9 +53,10 @@ pub(crate) async fn handle(
             }),
         );
     }
-    if wanted(RESOURCE_BROKER) {
+    for resource_type in [RESOURCE_BROKER_LOGGER, RESOURCE_BROKER] {
         let resource_name = topics.node().config.node_id.to_string();
-        config_resources.push(ConfigResource { resource_name, resource_type: RESOURCE_BROKER });
+        let resource = ConfigResource { resource_name, resource_type };
+        config_resources.extend(wanted(resource_type).then_some(resource));
     }
     let response = ListConfigResourcesResponse { config_resources, ..Default::default() };
     Ok(response)

@@ -1,0 +1,33 @@
+//! Applies the dynamic broker settings that are too costly to look up in the image at each use.
+
+use crate::config::observability::{change_log_level, parse_log_level};
+use crate::shard::shard::Shard;
+use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
+use metadata::image::MetadataImage;
+use metadata::log_level::LOG_LEVEL;
+use std::time::Duration;
+
+/// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not count.
+fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
+    read_setting(RESOURCE_BROKER, name, &image.dynamic.get(name)?.value).ok()
+}
+
+impl Shard {
+    /// Applies the values of `image`, which is about to replace the shard's current image.
+    pub(super) fn apply_dynamic_settings(&self, image: &MetadataImage) {
+        let config = &self.node.config;
+        let number = |name| valid_value(image, name)?.parse::<u64>().ok();
+        self.lingers.set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
+        if self.id() != 0 {
+            return;
+        }
+        let connections_max = number(CONNECTIONS_MAX).map(|limit| limit as usize);
+        self.node.open_files.limit_connections(connections_max.unwrap_or(config.connections_max));
+        // An unrelated change of the metadata must not undo a level that was set on the root logger.
+        let level = valid_value(image, LOG_LEVEL);
+        if level != valid_value(&self.image(), LOG_LEVEL) {
+            let level = level.and_then(|text| parse_log_level(&text).ok());
+            change_log_level(level.unwrap_or(config.log_level), LOG_LEVEL);
+        }
+    }
+}

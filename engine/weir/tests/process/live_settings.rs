@@ -1,0 +1,141 @@
+//! Connection limits and the log level change at run time, standalone and in a cluster.
+
+use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{Broker, Client};
+use model::ErrorCode;
+use std::time::Duration;
+use wire::ApiKey;
+use wire::messages::*;
+
+const BROKER: i8 = 4;
+const LOGGER: i8 = 8;
+const MODES: [&[&str]; 2] =
+    [&["--weir.shards", "2"], &["--weir.shards", "2", "--process.roles", "broker,controller"]];
+
+/// Sets a value, or deletes it if there is none.
+fn change(kind: i8, id: &str, name: &str, value: Option<&str>) -> IncrementalConfigsResource {
+    let (config_operation, value) = (i8::from(value.is_none()), value.map(str::to_owned));
+    let configs = vec![IncrementalConfig { name: name.to_owned(), config_operation, value }];
+    IncrementalConfigsResource { resource_type: kind, resource_name: id.to_owned(), configs }
+}
+
+fn alter(client: &mut Client, resources: Vec<IncrementalConfigsResource>) -> Vec<ErrorCode> {
+    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+    let response: IncrementalAlterConfigsResponse = client.ask(&request, 1);
+    response.responses.iter().map(|one| ErrorCode::from_code(one.error_code)).collect()
+}
+
+#[track_caller]
+fn set(client: &mut Client, id: &str, name: &str, value: Option<&str>) {
+    assert_eq!(alter(client, vec![change(BROKER, id, name, value)]), [ErrorCode::None]);
+}
+
+fn describe(client: &mut Client, resource_type: i8, name: &str) -> DescribeConfigsEntry {
+    let configuration_keys = Some(vec![name.to_owned()]);
+    let resource =
+        DescribeConfigsResource { resource_type, resource_name: "1".into(), configuration_keys };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let mut response: DescribeConfigsResponse = client.ask(&request, 4);
+    response.results.remove(0).configs.remove(0)
+}
+
+/// The level with which the process logs.
+fn level(client: &mut Client) -> String {
+    describe(client, LOGGER, "root").value.unwrap()
+}
+
+/// A new connection that has sent a request.
+fn knock(broker: &Broker) -> Client {
+    let mut client = broker.client();
+    let frame =
+        client.frame(ApiKey::ApiVersions, 3, |out| ApiVersionsRequest::default().encode(out, 3));
+    // The broker may have closed the connection already.
+    let _ = std::io::Write::write_all(&mut client.stream, &frame);
+    client
+}
+
+fn waits(client: &Client) -> bool {
+    client.stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    let is_waiting = client.stream.peek(&mut [0]).is_err();
+    client.stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    is_waiting
+}
+
+#[test]
+fn connection_limits_change_at_run_time_and_survive_a_restart() {
+    for mode in MODES {
+        let mut broker = Broker::start(mode);
+        let mut admin = broker.client().patient();
+        set(&mut admin, "", "max.connections", Some("1"));
+        let mut second = knock(&broker);
+        assert!(waits(&second), "{mode:?}");
+        set(&mut admin, "1", "max.connections", Some("50"));
+        assert!(second.receive().is_some(), "the broker's own value overrides the default");
+        set(&mut admin, "", "max.connections.per.ip", Some("1"));
+        assert!(knock(&broker).receive().is_none(), "{mode:?}");
+        set(&mut admin, "1", "max.connections.per.ip.overrides", Some("127.0.0.1:9"));
+        assert!(knock(&broker).receive().is_some(), "{mode:?}");
+        set(&mut admin, "1", "max.connections", None);
+        broker.kill_and_start_again();
+        let mut admin = broker.client().patient();
+        assert_eq!(describe(&mut admin, BROKER, "max.connections").value.unwrap(), "1");
+        let mut second = knock(&broker);
+        assert!(waits(&second), "{mode:?}");
+        set(&mut admin, "", "max.connections", None);
+        assert!(second.receive().is_some(), "{mode:?}");
+    }
+}
+
+#[test]
+fn the_log_level_is_stored_and_the_root_logger_is_not() {
+    for mode in MODES {
+        let mut broker = Broker::start(&[mode, &["--weir.log.level", "WARN"]].concat());
+        let client = &mut broker.client().patient();
+        for (name, invalid) in
+            [("weir.log.level", "loud"), ("max.connections", "0"), ("weir.fetch.linger.ms", "101")]
+        {
+            assert!(!describe(client, BROKER, name).read_only, "{name}");
+            let errors = alter(client, vec![change(BROKER, "", name, Some(invalid))]);
+            assert_eq!(errors, [ErrorCode::InvalidConfig], "{name}");
+        }
+        assert_eq!(level(client), "WARN");
+        set(client, "", "weir.log.level", Some("FATAL"));
+        assert_eq!(level(client), "ERROR");
+        let linger = change(BROKER, "1", "weir.fetch.linger.ms", Some("0"));
+        let both = vec![change(LOGGER, "1", "root", Some("TRACE")), linger];
+        assert_eq!(alter(client, both), [ErrorCode::None; 2]);
+        client.create("t", 1);
+        set(client, "", "log.retention.ms", Some("1000"));
+        assert_eq!(level(client), "DEBUG", "other changes leave the root logger alone");
+        for (invalid, error) in [
+            (change(LOGGER, "1", "kafka.log", Some("INFO")), ErrorCode::InvalidConfig),
+            (change(LOGGER, "1", "root", Some("loud")), ErrorCode::InvalidConfig),
+            (change(LOGGER, "1", "root", None), ErrorCode::InvalidRequest),
+            (change(LOGGER, "2", "root", Some("INFO")), ErrorCode::InvalidRequest),
+        ] {
+            assert_eq!(alter(client, vec![invalid]), [error]);
+        }
+        broker.kill_and_start_again();
+        let client = &mut broker.client().patient();
+        assert_eq!(level(client), "ERROR", "{mode:?}");
+        assert_eq!(describe(client, BROKER, "weir.fetch.linger.ms").value.unwrap(), "0");
+        set(client, "", "weir.log.level", None);
+        assert_eq!(level(client), "WARN");
+    }
+}
+
+#[test]
+fn the_log_follows_the_new_level() {
+    let dir = temporary();
+    let broker = Logged::start(serve(&[], dir.path(), &["--weir.log.level", "error"]));
+    set(&mut broker.client(), "1", "weir.log.level", Some("info"));
+    let log = broker.stop();
+    assert!(!log.contains("has started") && log.contains("from=ERROR to=INFO"), "{log}");
+}
+
+#[test]
+fn changing_the_root_logger_needs_alter_configs_on_the_cluster() {
+    let broker = Broker::start(&["--authorizer.class.name", "StandardAuthorizer"]);
+    let errors = alter(&mut broker.client(), vec![change(LOGGER, "1", "root", Some("ERROR"))]);
+    assert_eq!(errors, [ErrorCode::ClusterAuthorizationFailed]);
+}
