@@ -14,6 +14,15 @@ pub struct StopSignals {
     descriptor: Arc<Descriptor>,
 }
 
+/// What `StopSignals` received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// SIGINT or SIGTERM.
+    Stop,
+    /// SIGHUP.
+    HangUp,
+}
+
 impl StopSignals {
     /// Blocks these signals for this thread and those it starts later, and listens for them. Call
     /// before starting threads.
@@ -21,6 +30,18 @@ impl StopSignals {
     /// # Errors
     /// As signalfd(2).
     pub fn listen() -> io::Result<Self> {
+        Self::listen_to(false)
+    }
+
+    /// As `listen`, for a program that reloads at SIGHUP. It gets that signal under nohup(1), too.
+    ///
+    /// # Errors
+    /// As signalfd(2).
+    pub fn listen_with_reload() -> io::Result<Self> {
+        Self::listen_to(true)
+    }
+
+    fn listen_to(every_hang_up: bool) -> io::Result<Self> {
         // SAFETY: `set` is initialised by sigemptyset before it is used.
         let fd = unsafe {
             let mut set: libc::sigset_t = std::mem::zeroed();
@@ -30,7 +51,7 @@ impl StopSignals {
             // Who was started by nohup(1) ignores it, and must not hear of it through the descriptor.
             let mut hang_up: libc::sigaction = std::mem::zeroed();
             libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut hang_up);
-            if hang_up.sa_sigaction != libc::SIG_IGN {
+            if every_hang_up || hang_up.sa_sigaction != libc::SIG_IGN {
                 libc::sigaddset(&raw mut set, libc::SIGHUP);
             }
             libc::signal(libc::SIGUSR1, libc::SIG_IGN);
@@ -47,6 +68,11 @@ impl StopSignals {
 
     /// Waits for the next one.
     pub async fn wait(&self) {
+        self.next().await;
+    }
+
+    /// Waits for the next one, and returns its kind.
+    pub async fn next(&self) -> Signal {
         let mut info = [0u8; size_of::<libc::signalfd_siginfo>()];
         let fd = self.descriptor.raw();
         loop {
@@ -54,7 +80,9 @@ impl StopSignals {
             // SAFETY: the buffer is as long as one siginfo.
             let read = unsafe { libc::read(fd, info.as_mut_ptr().cast(), info.len()) };
             if read > 0 {
-                return;
+                // The signal's number is the first field.
+                let is_hang_up = info.starts_with(&libc::SIGHUP.to_ne_bytes());
+                return if is_hang_up { Signal::HangUp } else { Signal::Stop };
             }
         }
     }

@@ -8,9 +8,12 @@ use model::text::printable;
 use std::ffi::OsString;
 use std::io::Write;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::ExitCode;
 
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
+/// The positional argument, as in `kafka-server-start.sh server.properties`.
+const FILE: &str = "file";
 const INITIAL_USERS: &str = "weir.initial.scram.users";
 
 /// The flags that `-h` lists, each with an example value and a summary. They fit on one screen.
@@ -39,10 +42,18 @@ fn common_settings() -> String {
 }
 
 pub(crate) fn command() -> Command {
+    with_settings(Command::new("serve").about("Run a broker"))
+        .after_help(common_settings())
+        .after_long_help("Every setting can also be given in the --config file or with --override.")
+}
+
+/// Adds the arguments that configure a node, which `sources_of` reads.
+pub(crate) fn with_settings(command: Command) -> Command {
     let option = |name: &'static str, value: &'static str, help: &'static str| {
         Arg::new(name).long(name).value_name(value).help(help)
     };
     let options = [
+        Arg::new(FILE).value_name("FILE").help("The same as --config FILE"),
         option("config", "FILE", "Kafka's server.properties, or TOML with the same names"),
         option(
             "override",
@@ -74,17 +85,12 @@ pub(crate) fn command() -> Command {
             .help_heading(setting.heading)
             .hide_short_help(true)
     });
-    Command::new("serve")
-        .about("Run a broker")
-        .args(options)
-        .args(settings)
-        .after_help(common_settings())
-        .after_long_help("Every setting can also be given in the --config file or with --override.")
+    command.args(options).args(settings)
 }
 
 /// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as overrides.
 pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
-    if args.get(1).is_none_or(|command| command != "serve") {
+    if args.get(1).is_none_or(|command| command != "serve" && command != "doctor") {
         return args;
     }
     let is_unlisted = |flag: &&str| {
@@ -156,14 +162,38 @@ fn fail(code: u8, format: Format, why: &str) -> ExitCode {
     ExitCode::from(code)
 }
 
-fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
+/// Whether the command line has one of the arguments that `with_settings` adds.
+pub(crate) fn has_settings(args: &ArgMatches) -> bool {
+    let settings = with_settings(Command::new("settings"));
+    settings.get_arguments().any(|argument| args.contains_id(argument.get_id().as_str()))
+}
+
+/// The path of the configuration file, if the command line names one.
+fn config_file(args: &ArgMatches) -> Result<Option<&String>, String> {
+    let (flag, positional) = (args.get_one::<String>("config"), args.get_one::<String>(FILE));
+    let Some(path) = positional else { return Ok(flag) };
+    // A stray argument is often the rest of an unquoted secret, which no error may repeat.
+    let has_file_ending = [".properties", ".toml", ".conf"].iter().any(|end| path.ends_with(end));
+    if !has_file_ending && !Path::new(path).exists() {
+        return Err("the argument [hidden] is neither a flag nor an existing file; quote values \
+                    that contain spaces"
+            .to_owned());
+    }
+    match flag {
+        Some(_) => Err("the command line names two configuration files; remove one".to_owned()),
+        None => Ok(positional),
+    }
+}
+
+/// Collects the settings of the arguments that `with_settings` added.
+pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
     let mut sources = Sources::default();
     let join = args.get_one::<String>("join");
     if join.is_some() {
         sources.set("process.roles", "broker");
         sources.set("controller.quorum.auto.join.enable", "true");
     }
-    if let Some(path) = args.get_one::<String>("config") {
+    if let Some(path) = config_file(args)? {
         sources
             .add_file(path, &std::fs::read(path).map_err(|error| format!("{path}: {error}"))?)?;
     }
@@ -194,7 +224,7 @@ fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
 }
 
 /// Kafka's container images turn `KAFKA_*` variables into settings, and users expect that here.
-fn unread_environment() -> Option<String> {
+pub(crate) fn unread_environment() -> Option<String> {
     let is_setting = |variable: &String| {
         let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"));
         name.is_some_and(|name| is_known(&name.to_ascii_lowercase().replace('_', ".")))

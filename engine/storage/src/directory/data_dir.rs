@@ -22,6 +22,8 @@ const FORMAT_VERSION_MIN: u32 = 2;
 const FIXED_BYTES: usize = 61;
 const BLOCK_BYTES: usize = model::limits::DISK_BLOCK_BYTES;
 const KNOWN_JOURNAL_BYTES: usize = 20;
+/// The file that Apache Kafka keeps in each of its log directories.
+const KAFKA_MARKER: &str = "meta.properties";
 
 /// What a directory knows of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,15 +75,7 @@ impl DataDir {
         paths: &[PathBuf],
         node_id: BrokerId,
     ) -> Result<(Vec<Self>, Vec<(PathBuf, StorageError)>), StorageError> {
-        for path in paths {
-            if let Some(name) = Self::foreign_file(path) {
-                return Err(StorageError::Unusable(format!(
-                    "{}: the directory is not empty and is not a Weir data directory: it contains \
-                     {name:?}; choose a new or empty directory for --log.dirs",
-                    path.display()
-                )));
-            }
-        }
+        paths.iter().try_for_each(|path| Self::check_not_foreign(path))?;
         let (mut locked, mut failed) = (Vec::new(), Vec::new());
         for path in paths {
             match Self::lock(path, node_id).await {
@@ -222,16 +216,64 @@ impl DataDir {
         if stored.is_none() {
             Self::check_new(path)?;
         }
-        match &stored {
-            Some(stored) if stored.node_id != node_id && !Self::never_joined(path) => {
-                Err(unusable(format!(
-                    "the directory belongs to node {}, and this is node {node_id}; start with \
-                     --node.id {0} or choose another --log.dirs",
-                    stored.node_id
+        Self::check_node(path, stored.as_ref(), node_id)?;
+        Ok((lock, stored, is_damaged))
+    }
+
+    /// Checks, without a lock or a write, that this node may use a directory. Returns its superblock, or `None` if
+    /// the directory is new.
+    ///
+    /// # Errors
+    /// The reason for which a start would refuse the directory, with the remedy.
+    pub async fn examine(
+        path: &Path,
+        node_id: BrokerId,
+    ) -> Result<Option<Superblock>, StorageError> {
+        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
+        Self::check_not_foreign(path)?;
+        let (stored, _) = Self::read_superblock(path).await?;
+        if stored.is_none() {
+            Self::check_new(path)?;
+        }
+        Self::check_node(path, stored.as_ref(), node_id)?;
+        Ok(stored)
+    }
+
+    fn check_node(
+        path: &Path,
+        stored: Option<&Superblock>,
+        node_id: BrokerId,
+    ) -> Result<(), StorageError> {
+        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
+        match stored.map(|stored| stored.node_id) {
+            Some(owner) if owner != node_id && !Self::never_joined(path) => {
+                Err(StorageError::Unusable(format!(
+                    "{}: the directory belongs to node {owner}, and this is node {node_id}; start \
+                     with --node.id {owner} or choose another --log.dirs",
+                    path.display()
                 )))
             }
-            _ => Ok((lock, stored, is_damaged)),
+            _ => Ok(()),
         }
+    }
+
+    fn check_not_foreign(path: &Path) -> Result<(), StorageError> {
+        assert!(!path.as_os_str().is_empty(), "a data directory has a path");
+        let Some(name) = Self::foreign_file(path) else { return Ok(()) };
+        let is_of_kafka =
+            fs::list(path).is_ok_and(|names| names.iter().any(|one| one == KAFKA_MARKER));
+        let why = match is_of_kafka {
+            true => format!(
+                "the directory holds data of Apache Kafka ({KAFKA_MARKER}), whose file format Weir \
+                 does not read; choose a new or empty directory for --log.dirs, and copy the \
+                 topics as docs/operations/migrate-from-kafka.md describes"
+            ),
+            false => format!(
+                "the directory is not empty and is not a Weir data directory: it contains \
+                 {name:?}; choose a new or empty directory for --log.dirs"
+            ),
+        };
+        Err(StorageError::Unusable(format!("{}: {why}", path.display())))
     }
 
     /// Whether a combined node created the directory and stopped before it joined a cluster. Its id may then change.

@@ -56,7 +56,10 @@ impl Reserve {
     }
 
     /// The size of the reserve on this file system, and the free bytes.
-    fn sizes(&self) -> std::io::Result<(u64, u64)> {
+    ///
+    /// # Errors
+    /// The directory cannot be examined.
+    pub fn sizes(&self) -> std::io::Result<(u64, u64)> {
         let (all, free) = fs::space(self.path.parent().unwrap_or(Path::new(".")))?;
         let bytes = (u64::try_from(all).unwrap_or(0) / SHARE).clamp(BYTES_MIN, BYTES_MAX);
         let bytes = bytes.next_multiple_of(4096);

@@ -1,0 +1,112 @@
+//! `weir serve` accepts what Kafka's operators type, explains what it refuses, and survives SIGHUP.
+
+use crate::common::free_port;
+use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
+use serde_json::Value;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+fn output(args: &[&str]) -> (Option<i32>, String) {
+    let output = Command::new(WEIR).args(args).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+fn a_file_without_a_flag_and_kafkas_extreme_values_start_the_broker() {
+    let dir = temporary();
+    let file = dir.path().join("server.properties");
+    let text = "message.max.bytes=104857600\nsocket.request.max.bytes=209715200\n\
+                connections.max.idle.ms=-1\nnum.partitions=7\n";
+    std::fs::write(&file, text).unwrap();
+    let args = [file.to_str().unwrap(), "--log.retention.ms", "-1"];
+    let broker = Logged::start(serve(&[], &dir.path().join("data"), &args));
+    let (_, described) = output(&["config", "describe", "broker", "1", "-b", &broker.address]);
+    for row in [["num.partitions", "7"], ["log.retention.ms", "-1"]] {
+        let is_row = |line: &str| line.split_whitespace().take(2).eq(row);
+        assert!(described.lines().any(is_row), "{described}");
+    }
+}
+
+#[test]
+fn a_stray_argument_is_named_only_if_it_is_a_file() {
+    let (code, said) = output(&["serve", "--ssl.key.password", "two", "planted-words"]);
+    assert!(code == Some(2) && said.contains("quote") && !said.contains("planted"), "{said}");
+    let (code, said) = output(&["serve", "missing.properties"]);
+    assert!(code == Some(2) && said.contains("missing.properties: No such file"), "{said}");
+    let (code, said) = output(&["serve", "a.properties", "--config", "b.properties"]);
+    assert!(code == Some(2) && said.contains("two configuration files"), "{said}");
+}
+
+#[test]
+fn the_short_help_fits_a_screen() {
+    for command in ["serve", "doctor"] {
+        let (short, long) = (output(&[command, "-h"]).1, output(&[command, "--help"]).1);
+        assert!(short.lines().count() <= 40 && !short.contains("ssl.keystore"), "{short}");
+        assert!(long.contains("\nTLS:\n") && long.contains("ssl.keystore"), "{long}");
+    }
+}
+
+#[test]
+fn a_directory_of_kafka_points_to_the_migration_guide() {
+    let dir = temporary();
+    for name in ["cleaner-offset-checkpoint", "meta.properties"] {
+        std::fs::write(dir.path().join(name), "").unwrap();
+    }
+    let said = refusal(serve(&[], dir.path(), &["--weir.log.level", "error"]), dir.path());
+    let guide = said.split(' ').find(|word| word.ends_with(".md")).expect(&said);
+    assert!(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(guide).exists(), "{said}");
+}
+
+#[test]
+fn with_the_json_format_warnings_and_errors_at_startup_are_json() {
+    let dir = temporary();
+    let json = ["--weir.log.format", "json", "--override"];
+    let started =
+        Logged::start(serve(&[], dir.path(), &[&json[..], &["num.io.thread=1"]].concat()));
+    let invalid = &mut serve(&[], dir.path(), &[&json[..], &["node.id=x"]].concat());
+    let (_, refused) = Logged::try_start(invalid).err().unwrap();
+    let (_, in_use) = Logged::try_start(&mut serve(&[], dir.path(), &json[..2])).err().unwrap();
+    for (log, expected) in
+        [(started.stop(), "num.io.thread"), (refused, "node.id"), (in_use, "in use")]
+    {
+        assert!(log.lines().all(|line| serde_json::from_str::<Value>(line).is_ok()), "{log}");
+        assert!(log.contains(expected), "{log}");
+    }
+}
+
+#[test]
+fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
+    let dir = temporary();
+    let at = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let renew = || {
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        std::fs::write(at("trusted.pem"), made.cert.pem()).unwrap();
+        std::fs::write(at("node.pem"), made.cert.pem() + &made.signing_key.serialize_pem())
+            .unwrap();
+    };
+    renew();
+    let client = format!("security.protocol=SSL\nssl.truststore.location={}", at("trusted.pem"));
+    std::fs::write(at("client"), client).unwrap();
+    let address = format!("127.0.0.1:{}", free_port());
+    let listeners = format!("listeners=SSL://{address}");
+    let args = ["--override", &listeners, "--ssl.keystore.location", &at("node.pem")];
+    let broker = Logged::start(serve(&[], &dir.path().join("data"), &args));
+    let connects = || output(&["topic", "list", "-b", &address, "--command-config", &at("client")]);
+    let hang_up = || {
+        let pid = broker.child.id().to_string();
+        assert!(Command::new("kill").args(["-HUP", &pid]).status().unwrap().success());
+    };
+    renew();
+    hang_up();
+    let pause = |_: &i32| {
+        std::thread::sleep(Duration::from_millis(50));
+        true
+    };
+    assert!((0..200).filter(pause).any(|_| connects().0 == Some(0)), "{:?}", connects());
+    std::fs::write(at("node.pem"), "not a keystore").unwrap();
+    hang_up();
+    assert_eq!(connects().0, Some(0), "the previous keystore stays in use");
+    let log = broker.stop();
+    assert!(log.contains("reloaded=SSL") && log.contains("failed=SSL"), "{log}");
+}
