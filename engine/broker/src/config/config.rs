@@ -161,6 +161,8 @@ pub struct Config {
     pub derived: BTreeMap<&'static str, String>,
     /// What was set by file or flag, by name: for DescribeConfigs.
     pub set: BTreeMap<String, String>,
+    /// The same without secrets and without the values of config providers.
+    pub redacted: BTreeMap<String, String>,
 }
 
 impl Config {
@@ -298,6 +300,7 @@ impl Config {
             journal_read_bytes_max: usize::MAX,
             derived: BTreeMap::new(),
             set: BTreeMap::new(),
+            redacted: values.redacted(),
         };
         config.check_metrics_address()?;
         let others = [
@@ -319,6 +322,29 @@ impl Config {
         }
         let warnings = values.warnings.borrow().clone();
         Ok(Self { member, set: values.set.clone(), warnings, ..config })
+    }
+
+    /// Whether the node serves clients, which a node with only the controller role does not.
+    #[must_use]
+    pub fn is_broker(&self) -> bool {
+        self.controller.is_none() || self.member.is_some()
+    }
+
+    /// The time at which the first certificate in a TLS listener's chain expires, in milliseconds
+    /// since the Unix epoch. This reads the keystore again.
+    #[must_use]
+    pub fn certificate_expiry_ms(&self, listener: &str) -> Option<i64> {
+        let mut values = Values::default();
+        values.set.clone_from(&self.set);
+        transport::tls::keystore_expiry_ms(&values.of_listener(listener))
+    }
+
+    /// Each listener that this node binds, including the controller's, with its security.
+    pub fn served_listeners(&self) -> impl Iterator<Item = (&ListenerSetting, &ListenerSecurity)> {
+        let of_broker = self.listeners.iter().zip(&self.listener_security);
+        let of_controller =
+            self.controller.iter().map(|one| (&one.listener, &one.listener_security));
+        of_broker.filter(|_| self.is_broker()).chain(of_controller)
     }
 
     /// A setting's value as text, and whether it was set rather than default.

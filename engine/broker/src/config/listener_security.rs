@@ -37,7 +37,7 @@ fn is_per_listener(name: &str) -> bool {
 
 impl Values {
     /// The settings in force on a listener, without their listener prefix.
-    fn of_listener(&self, listener: &str) -> BTreeMap<String, String> {
+    pub(super) fn of_listener(&self, listener: &str) -> BTreeMap<String, String> {
         let names =
             SETTINGS.iter().map(|setting| setting.name).filter(|name| is_per_listener(name));
         let general = names.map(|name| (name.to_owned(), self.text(name).to_owned()));

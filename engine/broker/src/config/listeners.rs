@@ -1,5 +1,6 @@
 //! Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`.
 
+use runtime::process::host_name;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use transport::Protocol;
@@ -20,6 +21,18 @@ pub struct ListenerSetting {
     pub address: SocketAddr,
     /// What its clients are told to connect to; `None`: what it listens on. Port 0: the port listened on.
     pub advertised: Option<Endpoint>,
+}
+
+impl ListenerSetting {
+    /// The host that clients get. As in Kafka, a wildcard stands for this machine's host name.
+    #[must_use]
+    pub fn advertised_host(&self) -> String {
+        let own = Endpoint { host: self.host.clone(), port: 0 };
+        match self.advertised.clone().unwrap_or(own) {
+            at if at.is_wildcard() => host_name().unwrap_or_else(|| "127.0.0.1".to_owned()),
+            at => at.host,
+        }
+    }
 }
 
 /// A host and a port. An IPv6 host is stored without brackets.

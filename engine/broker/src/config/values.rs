@@ -4,6 +4,7 @@ use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::config::settings::{INT_MAX, Kind, SETTINGS, Setting};
 use crate::config::sources::Entry;
 use metadata::group_settings;
+use model::text::{REDACTED, redacted};
 use properties::{is_setting_name, resolve_placeholders, trim};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -148,6 +149,19 @@ impl Values {
 
     pub(super) fn redact(&self, message: &str) -> String {
         properties::hide(message, &self.provided)
+    }
+
+    /// The values that were set, in a form that may leave the machine.
+    pub(super) fn redacted(&self) -> BTreeMap<String, String> {
+        let entry = |(name, value): (&String, &String)| {
+            let setting = Setting::find(name).or_else(|| of_listener(name));
+            let value = match setting.map(|setting| setting.kind) {
+                Some(Kind::Secret(_)) => REDACTED.to_owned(),
+                _ => redacted(&self.redact(value)),
+            };
+            (name.clone(), value)
+        };
+        self.set.iter().map(entry).collect()
     }
 
     pub(super) fn text(&self, name: &str) -> &str {

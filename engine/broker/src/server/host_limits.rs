@@ -50,11 +50,11 @@ impl HostResources {
     /// One line with the cause and the remedy. Nothing has been logged or changed on disk.
     pub(crate) fn of_this_machine(config: &mut Config) -> Result<(Self, Runtime), String> {
         let open_files = process::raise_open_files();
-        let is_broker = config.controller.is_none() || config.member.is_some();
+        let is_broker = config.is_broker();
         if !is_broker {
             config.shards = 1;
         }
-        let host = host_of(config)?;
+        let host = host_with(volumes_of(config)?);
         let Fitted { shards, pins_threads, warnings } = sizing::fit(config, &host)?;
         if host.memory_bytes < SCARCE_MEMORY_BYTES {
             process::return_freed_memory();
@@ -109,17 +109,18 @@ fn cpus_for(shards: usize) -> Vec<usize> {
     cpus
 }
 
-fn host_of(config: &Config) -> Result<Host, String> {
+/// The limits of this machine or container, whose log directories are on `volumes`.
+pub(super) fn host_with(volumes: Vec<(u64, usize)>) -> Host {
     let cpus = thread::cpus().len();
     let limits = [thread::memory_limit(), thread::machine_memory()];
-    Ok(Host {
+    Host {
         cpus,
         cpu_quota: thread::cpu_quota(),
         shares_all_cpus: process::is_contained()
             && thread::online_cpus().is_none_or(|all| all == cpus),
         memory_bytes: limits.into_iter().flatten().min().unwrap_or(usize::MAX),
-        volumes: volumes_of(config)?,
-    })
+        volumes,
+    }
 }
 
 /// The size of each volume and the number of log directories on it.
@@ -127,8 +128,8 @@ fn host_of(config: &Config) -> Result<Host, String> {
 /// # Errors
 /// This user may not write to one of the directories, or all of them are read-only. One read-only
 /// directory among others is a failed disk, which the broker takes offline.
-fn volumes_of(config: &Config) -> Result<Vec<(u64, usize)>, String> {
-    let is_broker = config.controller.is_none() || config.member.is_some();
+pub(super) fn volumes_of(config: &Config) -> Result<Vec<(u64, usize)>, String> {
+    let is_broker = config.is_broker();
     let log_dirs = config.data_dirs.iter().filter(|_| is_broker).map(|dir| (dir, true));
     let metadata_dir = config.controller.as_ref().map(|here| (&here.dir, false));
     let (mut volumes, mut read_only) = (BTreeMap::new(), 0);
@@ -190,19 +191,23 @@ fn log_sizes(config: &Config, host: &Host, warnings: &[String]) {
     warnings.iter().for_each(|text| warning!("{text}"));
 }
 
-fn memory_dir(setting: &TailShared) -> Option<PathBuf> {
+/// The directory of the shared-memory tail cache, if there is to be one.
+pub(super) fn memory_dir_of(setting: &TailShared) -> Option<PathBuf> {
     match setting {
         TailShared::In(dir) => Some(dir.clone()),
         // A container's memory may end with its first process, which we may be.
         TailShared::Auto if !process::is_contained() => Some(PathBuf::from(MEMORY_DIR)),
-        TailShared::Auto => {
-            info!(
-                "Writes with acks=1 wait for the disk: a container's {MEMORY_DIR} may not \
-                 outlive the broker. To avoid the wait, set weir.tail.shared to a tmpfs that \
-                 does."
-            );
-            None
-        }
-        TailShared::Nowhere => None,
+        TailShared::Auto | TailShared::Nowhere => None,
     }
+}
+
+fn memory_dir(setting: &TailShared) -> Option<PathBuf> {
+    let dir = memory_dir_of(setting);
+    if dir.is_none() && *setting == TailShared::Auto {
+        info!(
+            "Writes with acks=1 wait for the disk: a container's {MEMORY_DIR} may not outlive the \
+             broker. To avoid the wait, set weir.tail.shared to a tmpfs that does."
+        );
+    }
+    dir
 }

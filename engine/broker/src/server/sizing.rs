@@ -87,6 +87,19 @@ pub(crate) fn spare_cpus(cpus: usize) -> usize {
     if cpus < 8 { 0 } else { cpus.div_ceil(16) }
 }
 
+/// The memory in use when all caches and budgets of a fitted configuration are full at once.
+pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
+    let of_shard = SHARD_BYTES
+        + MAILBOX_BYTES
+        + config.tail_cache_bytes
+        + config.cleaner_map_bytes
+        + 2 * config.spare_buffers * MIB;
+    shards * of_shard
+        + 7 * config.queued_request_bytes_max / 2
+        + 2 * config.queued_answer_bytes_max
+        + config.request_bytes_max as usize
+}
+
 /// Divides the `spare` memory. The request budget is held up to 3.5 times and the response budget
 /// twice, so the shares add up to about three quarters when everything is full at once.
 fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
@@ -193,15 +206,7 @@ mod tests {
         for cpus in [1, 2, 4, 16, 64, 256] {
             for mib in [48, 64, 100, 128, 256, 512, 1024, 4096, 16_384] {
                 let (config, Fitted { shards, .. }) = fitted(&[], &host(cpus, mib * MIB)).unwrap();
-                let of_shard = SHARD_BYTES
-                    + MAILBOX_BYTES
-                    + config.tail_cache_bytes
-                    + config.cleaner_map_bytes
-                    + 2 * config.spare_buffers * MIB;
-                let all = shards * of_shard
-                    + 7 * config.queued_request_bytes_max / 2
-                    + 2 * config.queued_answer_bytes_max
-                    + config.request_bytes_max as usize;
+                let all = worst_case_bytes(&config, shards);
                 assert!(all <= mib * MIB * 9 / 10, "{cpus} CPUs, {mib} MiB: {} MiB", all / MIB);
                 assert!(config.request_bytes_max > config.message_max_bytes);
             }

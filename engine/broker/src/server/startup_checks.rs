@@ -18,6 +18,29 @@ pub(crate) struct Owner {
     pub(crate) has_initial_users: bool,
 }
 
+/// Checks that directories of a cluster's broker or of a shadow are used in the same role again.
+///
+/// # Errors
+/// The roles differ, or a file cannot be read. The text has the remedy.
+pub async fn check_role(config: &Config, dirs: &[&Path]) -> Result<(), String> {
+    let noted = async |note| notes::noted(dirs, note).await.map_err(|error| error.to_string());
+    let first = dirs.first().map(|dir| dir.display().to_string()).unwrap_or_default();
+    if let (Some(cluster_id), None) = (noted(MEMBER_OF).await?, &config.member) {
+        return Err(format!(
+            "{first} belongs to a broker of cluster {cluster_id}; set process.roles=broker and \
+             controller.quorum.bootstrap.servers, or use another directory"
+        ));
+    }
+    if let (Some(cluster_id), None) = (noted(COPY_OF).await?, &config.shadow) {
+        return Err(format!(
+            "{first} is a shadow of cluster {cluster_id}, as its file {COPY_OF} records; set \
+             weir.shadow.of to continue replicating, or run `weir promote` on all directories of \
+             log.dirs to accept writes"
+        ));
+    }
+    Ok(())
+}
+
 /// A copy takes no writes, and what took some is no copy; what a cluster's controllers decide on is nobody's own: none
 /// becomes another by a forgotten setting.
 pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner, String> {
@@ -25,12 +48,7 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
     let noted = async |note| notes::noted(&dirs, note).await.map_err(|error| error.to_string());
     let (known, member_of) = (noted(COPY_OF).await?, noted(MEMBER_OF).await?);
     let first = dirs.first().map(|dir| dir.display().to_string()).unwrap_or_default();
-    if let (Some(cluster_id), None) = (&member_of, &config.member) {
-        return Err(format!(
-            "{first} belongs to a broker of cluster {cluster_id}; set process.roles=broker and \
-             controller.quorum.bootstrap.servers, or use another directory"
-        ));
-    }
+    check_role(config, &dirs).await?;
     let has_own = member_of.is_none() && !found.catalog.topics.is_empty();
     let begins = config.controller.as_ref().is_some_and(|here| here.is_sole);
     if config.member.is_some() && has_own && !begins {
@@ -46,11 +64,6 @@ pub(crate) async fn check_owner(config: &Config, found: &Found) -> Result<Owner,
         config.member.is_some() && begins && (has_own || member_of.is_none() && has_metadata);
     let has_initial_users = noted(INITIAL_USERS_CREATED).await?.is_some();
     match (known, &config.shadow) {
-        (Some(cluster_id), None) => Err(format!(
-            "{first} is a shadow of cluster {cluster_id}, as its file {COPY_OF} records; set \
-             weir.shadow.of to continue replicating, or run `weir promote` on all directories of \
-             log.dirs to accept writes"
-        )),
         (None, Some(shadow)) if !found.catalog.topics.is_empty() => Err(format!(
             "{first} has topics of its own, so it cannot become a shadow of {} (weir.shadow.of); \
              use an empty directory",

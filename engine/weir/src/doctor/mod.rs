@@ -1,0 +1,194 @@
+//! `weir doctor`: checks whether a node can run well with its settings, and whether a cluster is healthy.
+//!
+//! In: the arguments of `weir serve`, and optionally a cluster. Out: one line per check, and
+//! optionally a bundle. Never: a change to the node or the cluster, a secret, or an unbounded wait.
+
+mod bundle;
+mod check;
+mod cluster;
+mod cluster_state;
+mod directories;
+mod job;
+mod machine;
+mod network;
+mod procfs;
+mod report;
+mod settings;
+
+use self::check::{Check, Finding, Findings, Status};
+use self::job::Job;
+use self::report::Report;
+use crate::admin::Where;
+use crate::serve;
+use broker::config::Config;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use model::text::Secrets;
+use runtime::clock::{self, Nanos};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The default of `--timeout`. The rest of 5 s is for starting the program and printing.
+const TIME_LIMIT: Duration = Duration::from_millis(4700);
+
+/// The stages of one run, each as the time at which it must have ended.
+#[derive(Clone, Copy)]
+struct Deadlines {
+    /// The settings are read, and a bootstrap broker has responded.
+    start: Nanos,
+    /// All requests are complete. The checks then still have time to report which ones were not.
+    requests: Nanos,
+    checks: Nanos,
+    bundle: Nanos,
+}
+
+impl Deadlines {
+    fn within(limit: Duration) -> Self {
+        let now = clock::now();
+        let [start, requests, checks, bundle] =
+            [45, 80, 85, 100].map(|part| now + limit * part / 100);
+        Self { start, requests, checks, bundle }
+    }
+}
+
+pub(crate) fn command() -> Command {
+    let format = Arg::new("format").long("format").value_name("FORMAT").help("Output format");
+    let bundle = Arg::new("bundle")
+        .long("bundle")
+        .value_name("FILE")
+        .value_parser(clap::value_parser!(PathBuf))
+        .help(
+            "Also write the report, settings and metrics, without secrets, to a new .tar.gz file",
+        );
+    let command = Where::augment_args(Command::new("doctor"))
+        .mut_arg("bootstrap_server", |arg| {
+            arg.env(None::<&str>).help("Check the cluster of these brokers").long_help(None::<&str>)
+        })
+        .mut_arg("profile", |arg| arg.env(None::<&str>).help("Check the cluster of this profile"))
+        .mut_arg("timeout", |arg| arg.help("Time limit for all checks together (default: 5s)"))
+        .args([format.value_parser(["table", "json"]).default_value("table"), bundle]);
+    serve::with_settings(command)
+        .about("Check this machine, a node's directories and settings, and with -b a cluster")
+        .long_about(None::<&str>)
+        .after_help(
+            "Takes the same settings as `weir serve`, and changes nothing. With -b and no settings, \
+             it checks only the cluster. Exits with code 1 if a check fails.",
+        )
+}
+
+pub(crate) fn run(args: &ArgMatches) -> ExitCode {
+    let is_given = |id: &str| args.value_source(id) == Some(ValueSource::CommandLine);
+    let has_cluster = is_given("bootstrap_server") || is_given("profile");
+    if is_given("command_config") && !has_cluster {
+        let _ = writeln!(std::io::stderr(), "weir: --command-config needs -b or --profile");
+        return ExitCode::from(2);
+    }
+    let place = Where::from_arg_matches(args).expect("clap has validated the arguments");
+    let deadlines = Deadlines::within(place.timeout().unwrap_or(TIME_LIMIT));
+    let bundle_path = args.get_one::<PathBuf>("bundle").cloned();
+    let wants_metrics = bundle_path.is_some();
+    let cluster = has_cluster.then(|| cluster_job(place, wants_metrics, deadlines));
+    let mut report = Report::new(Secrets::of(std::env::args_os()));
+    let mut jobs = Vec::new();
+    if !has_cluster || serve::has_settings(args) {
+        match read_settings(args.clone(), deadlines.start) {
+            Ok(config) => jobs = node_jobs(&Arc::new(config), wants_metrics, deadlines.requests),
+            Err(failure) => report.add(Finding::Check(failure)),
+        }
+    }
+    for job in jobs.into_iter().chain(cluster) {
+        add_results(&mut report, job, deadlines.checks);
+    }
+    if let Some(path) = bundle_path {
+        let files = report.take_files();
+        let on_timeout = Check::fail("bundle", "writing the bundle timed out", "use another disk");
+        let write = async move |findings: &Findings| findings.add(bundle::write(&path, &files));
+        add_results(&mut report, Job::of_checks(on_timeout, write), deadlines.bundle);
+    }
+    let is_json = args.get_one::<String>("format").is_some_and(|format| format == "json");
+    let (mut out, text) = (std::io::stdout(), if is_json { report.json() } else { report.text() });
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            let _ = writeln!(std::io::stderr(), "weir: cannot write the report: {error}");
+            ExitCode::FAILURE
+        }
+        _ => ExitCode::from(u8::from(report.count(Status::Fail) > 0)),
+    }
+}
+
+fn add_results(report: &mut Report, job: Job<Finding>, deadline: Nanos) {
+    let (findings, failure) = job.finish(deadline);
+    findings.into_iter().chain(failure.map(Finding::Check)).for_each(|one| report.add(one));
+}
+
+/// Reading the settings opens files and resolves the listeners' hosts, so it can hang, too.
+fn read_settings(args: ArgMatches, deadline: Nanos) -> Result<Config, Check> {
+    let on_timeout = Check::fail(
+        "settings",
+        "reading the settings timed out",
+        "check that the files they name are readable, and that DNS resolves the listeners' hosts",
+    );
+    let read = move || serve::sources_of(&args).and_then(|sources| Config::read(&sources));
+    let job = Job::start(on_timeout.clone(), move |results| drop(results.send(read())));
+    let (mut results, failure) = job.finish(deadline);
+    let mut config = results.pop().ok_or(failure.unwrap_or(on_timeout))?.map_err(|why| {
+        Check::of_message(Status::Fail, "settings", &why, "correct this, and run the command again")
+    })?;
+    config.warnings.extend(serve::unread_environment());
+    Ok(config)
+}
+
+/// Starts the checks of this node, in the order of the report.
+fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<Job<Finding>> {
+    const MOUNTS: &str = "check the disks and mounts of log.dirs";
+    let timed_out =
+        |name, what: &str, remedy| Check::fail(name, format!("{what} timed out"), remedy);
+    let start = |on_timeout, checks: fn(&Config, &Findings)| {
+        let config = Arc::clone(config);
+        Job::of_checks(on_timeout, async move |findings: &Findings| checks(&config, findings))
+    };
+    let mut jobs = vec![
+        start(timed_out("settings", "checking the settings", "raise --timeout"), settings::run),
+        start(timed_out("memory", "sizing the broker", MOUNTS), machine::check),
+    ];
+    for dir in directories::all(config) {
+        let on_timeout = timed_out("disk.sync", &format!("{}: the disk", dir.display()), MOUNTS);
+        let config = Arc::clone(config);
+        let checks = async move |found: &Findings| directories::check(&config, &dir, found).await;
+        jobs.push(Job::of_checks(on_timeout, checks));
+    }
+    jobs.push(start(timed_out("port", "checking the ports", MOUNTS), network::check_ports));
+    for name in network::host_names(config) {
+        let what = format!("{} {}, whose lookup", name.purpose, name.host);
+        let on_timeout = timed_out("dns", &what, "check the name servers in /etc/resolv.conf");
+        let checks = async move |findings: &Findings| findings.add(network::resolve(&name));
+        jobs.push(Job::of_checks(on_timeout, checks));
+    }
+    let on_timeout = timed_out("certificate", "reading a keystore", "check its file");
+    jobs.push(start(on_timeout, network::check_certificates));
+    if wants_metrics {
+        let config = Arc::clone(config);
+        let fetch =
+            async move |found: &Findings| bundle::local_metrics(&config, deadline, found).await;
+        jobs.push(Job::of_checks(timed_out("bundle.metrics", "fetching metrics", MOUNTS), fetch));
+    }
+    jobs
+}
+
+fn cluster_job(place: Where, wants_metrics: bool, deadlines: Deadlines) -> Job<Finding> {
+    let on_timeout = Check::fail("cluster", "checking the cluster timed out", "raise --timeout");
+    let (bootstrap_by, finish_by) = (deadlines.start, deadlines.requests);
+    Job::of_checks(on_timeout, async move |findings: &Findings| match place.resolve() {
+        Ok((servers, settings)) => {
+            let probe =
+                cluster::Probe { settings, bootstrap_by, finish_by, wants_metrics, findings };
+            probe.check(&servers).await;
+        }
+        Err(why) => {
+            findings.add(Check::of_message(Status::Fail, "cluster", &why, "correct the option"))
+        }
+    })
+}
