@@ -95,6 +95,12 @@ impl Security {
         self.tls.as_ref().map(|renewed| renewed.now(|_| ()))
     }
 
+    /// As `Reloadable::reload`, for the keystore and truststore. A client without TLS returns `None`.
+    #[must_use]
+    pub fn reload_tls(&self) -> Option<Result<bool, String>> {
+        self.tls.as_ref().map(Reloadable::reload)
+    }
+
     /// The principal by which a cluster's ACLs know this client, as far as the client can tell.
     #[must_use]
     pub fn principal(&self) -> String {

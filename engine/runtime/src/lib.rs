@@ -15,6 +15,7 @@ pub mod busy_time;
 pub mod clock;
 mod counters;
 mod descriptor;
+pub mod disk_probe;
 mod doorbell;
 mod epoll;
 pub mod file;

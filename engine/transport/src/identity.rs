@@ -84,7 +84,7 @@ impl Identities {
     }
 }
 
-fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
+pub(crate) fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
     entry.cert.iter().filter_map(|der| Certificate::from_der(der).ok())
 }
 

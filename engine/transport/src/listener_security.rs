@@ -69,6 +69,12 @@ impl ListenerSecurity {
         })
     }
 
+    /// As `Reloadable::reload`, for the keystore and truststore. A listener without TLS returns `None`.
+    #[must_use]
+    pub fn reload_tls(&self) -> Option<Result<bool, String>> {
+        self.tls.as_ref().map(|tls| tls.reload())
+    }
+
     /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
     ///
     /// # Errors

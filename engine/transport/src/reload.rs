@@ -62,29 +62,37 @@ impl<T> Reloadable<T> {
 
     /// What there is now. If it cannot be made anew the last one goes on, and `tell` is told why.
     pub fn now(&self, tell: impl FnOnce(&str)) -> Arc<T> {
+        let looked_at = Nanos(self.last().looked_at.load(Ordering::Relaxed));
+        if clock::now() >= looked_at + LOOK_EVERY
+            && let Err(why) = self.reload()
+        {
+            tell(&why);
+        }
+        Arc::clone(&self.last().value)
+    }
+
+    /// Rebuilds the value if one of its files has changed, and returns whether it did.
+    ///
+    /// # Errors
+    /// The changed files are unusable. The previous value stays in use.
+    pub fn reload(&self) -> Result<bool, String> {
+        let last = self.last();
+        last.looked_at.store(clock::now().0, Ordering::Relaxed);
+        let stamp = stamp_of(&self.properties);
+        if stamp == last.stamp {
+            return Ok(false);
+        }
+        let value = (self.make)(&self.properties)?;
+        last.next.get_or_init(|| Box::new(Version::new(value, stamp)));
+        Ok(true)
+    }
+
+    fn last(&self) -> &Version<T> {
         let mut last = &self.first;
         while let Some(next) = last.next.get() {
             last = next;
         }
-        let (now, looked_at) = (clock::now(), last.looked_at.load(Ordering::Relaxed));
-        if now < Nanos(looked_at) + LOOK_EVERY {
-            return Arc::clone(&last.value);
-        }
-        last.looked_at.store(now.0, Ordering::Relaxed);
-        let stamp = stamp_of(&self.properties);
-        if stamp == last.stamp {
-            return Arc::clone(&last.value);
-        }
-        match (self.make)(&self.properties) {
-            Ok(value) => {
-                let next = last.next.get_or_init(|| Box::new(Version::new(value, stamp)));
-                Arc::clone(&next.value)
-            }
-            Err(why) => {
-                tell(&why);
-                Arc::clone(&last.value)
-            }
-        }
+        last
     }
 }
 

@@ -1,6 +1,6 @@
 //! The command line of `weir`.
 
-use crate::{admin, recovery, serve, tools};
+use crate::{admin, doctor, recovery, serve, tools};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
@@ -26,6 +26,7 @@ pub fn command() -> Command {
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(serve::command())
+        .subcommand(doctor::command())
         .subcommand(inspect_command())
         .subcommand(repair_command())
         .subcommands(recovery::commands())
@@ -115,7 +116,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
 }
 
 fn run(args: Vec<OsString>) -> ExitCode {
-    let takes_secrets = args.iter().skip(1).any(|word| word == "serve" || word == "user");
+    let takes_secrets =
+        args.iter().skip(1).any(|word| word == "serve" || word == "doctor" || word == "user");
     let secrets = Secrets::of(&args);
     let matches = match command().try_get_matches_from(serve::with_kafka_flags(args)) {
         Ok(matches) => matches,
@@ -159,6 +161,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
             ExitCode::SUCCESS
         }
         ("serve", args) => serve::run(args),
+        ("doctor", args) => doctor::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
     }
 }

@@ -5,6 +5,7 @@
 
 mod admin;
 pub mod cli;
+mod doctor;
 mod recovery;
 mod serve;
 mod tools;

@@ -35,8 +35,12 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
         ApiKey::AlterConfigs if forward::goes_on(&shard, key) => {
             Box::pin(forward_configs::whole(&shard, &request)).await
         }
-        ApiKey::IncrementalAlterConfigs if forward::goes_on(&shard, key) => {
-            Box::pin(forward_configs::incremental(&shard, &request)).await
+        ApiKey::IncrementalAlterConfigs => {
+            let others = async |rest: &Request| match forward::goes_on(&shard, key) {
+                true => forward_configs::incremental(&shard, rest).await,
+                false => control(&shard, key, rest).await,
+            };
+            Box::pin(configs::broker_loggers::alter(Topics(&shard), &request, others)).await
         }
         ApiKey::DeleteTopics if !shard.node.config.deletes_topics => read(&request).map(|topics| {
             respond(&shard, request.response_to(), &deletion_disabled(&topics, version))

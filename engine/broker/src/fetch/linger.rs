@@ -6,7 +6,7 @@
 //! read.
 
 use runtime::clock::Nanos;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,13 +35,18 @@ struct Consumer {
 
 /// The linger state of a shard's consumers, by connection.
 pub(crate) struct Lingers {
-    linger: Duration,
+    linger: Cell<Duration>,
     consumers: RefCell<BTreeMap<SocketAddr, Consumer>>,
 }
 
 impl Lingers {
     pub(crate) fn new(linger: Duration) -> Self {
-        Self { linger, consumers: RefCell::default() }
+        Self { linger: Cell::new(linger), consumers: RefCell::default() }
+    }
+
+    /// Applies a new `weir.fetch.linger.ms` from each consumer's next response on.
+    pub(crate) fn set(&self, linger: Duration) {
+        self.linger.set(linger);
     }
 
     /// Until when a fetch that comes now is not looked at.
@@ -62,7 +67,7 @@ impl Lingers {
         let mut consumers = self.consumers.borrow_mut();
         let consumer = consumers.entry(peer).or_default();
         let is_quick = now < consumer.rested_at;
-        (consumer.rested_at, consumer.lingers) = (now + self.linger, false);
+        (consumer.rested_at, consumer.lingers) = (now + self.linger.get(), false);
         let Some(tail) = (has_lingered || is_quick).then(tail).flatten() else { return };
         if std::mem::replace(&mut consumer.ends, tail.ends) == tail.ends {
             return;

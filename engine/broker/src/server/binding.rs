@@ -6,7 +6,7 @@ use crate::observe::logging::info;
 use crate::shard::advertised_brokers::advertised_id;
 use crate::shard::node::ServedListener;
 use runtime::socket::Listener;
-use runtime::{clock, process, timer};
+use runtime::{clock, timer};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -87,7 +87,7 @@ pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> Serv
     }
     if advertised.is_wildcard() {
         // Kafka does the same for a listener without a host.
-        advertised.host = process::host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
+        advertised.host = setting.advertised_host();
         info!(
             "Advertising this machine's host name; set advertised.listeners to change it.",
             listener = setting.name,

@@ -108,7 +108,7 @@ fn put_gauges(node: &Node, out: &mut String) {
     let build = format!("{{version=\"{}\",io=\"{io}\"}}", env!("CARGO_PKG_VERSION"));
     family("weir_build_info", &[(build, 1.0)]);
     family("weir_connections", &one(node.open_files.connections() as f64));
-    let most = node.open_files.connections_max as f64;
+    let most = node.open_files.connections_max() as f64;
     family("weir_connections_max", &one(most));
     let of_dirs = |value: &dyn Fn(&SharedDir) -> Option<f64>| -> Vec<(String, f64)> {
         let of = |dir: &SharedDir| {

@@ -32,6 +32,7 @@ use crate::server::lifecycle;
 use crate::server::log_cleaner;
 use crate::server::lost_tail;
 use crate::server::metrics_server;
+use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
@@ -77,11 +78,12 @@ pub type Happens<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// # Errors
 /// Why it could not start, and what to do; one line.
 pub fn run(mut config: Config, ready: Ready<'_>) -> Result<(), String> {
-    let signals = StopSignals::listen()
+    let signals = StopSignals::listen_with_reload()
         .map_err(|error| format!("cannot install signal handlers: {error}"))?;
     // Only then: a thread that began before would be ended by them.
     let (means, runtime) = HostResources::of_this_machine(&mut config)?;
-    let served = serve(config, means, Box::pin(signals.wait()), ready);
+    let stop = reload::until_stop(signals, TlsUsers::of(&config));
+    let served = serve(config, means, Box::pin(stop), ready);
     runtime.block_on(served).expect("only the twin stops")
 }
 

@@ -5,6 +5,7 @@
 pub(crate) mod advertised_brokers;
 mod buffers;
 pub(crate) mod catalogue;
+mod dynamic_settings;
 pub(crate) mod handover;
 pub(crate) mod membership;
 pub(crate) mod moves;

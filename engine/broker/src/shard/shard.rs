@@ -376,6 +376,7 @@ impl Shard {
         let wanted = image.by_id.values().flat_map(own).collect();
         self.membership.begin_with(&found.committed);
         let opened = self.logs.open(wanted, found).await;
+        self.apply_dynamic_settings(&image);
         *self.image.borrow_mut() = image;
         self.tell_refused();
         self.serve_opened(opened).await;
@@ -504,6 +505,7 @@ impl Shard {
 
     /// Has every partition keep its records as its topic, or the broker, says now.
     fn set_settings(&self, image: &MetadataImage) {
+        self.apply_dynamic_settings(image);
         for hosted in self.hosted.borrow().values() {
             if let Some(topic) = image.by_id.get(&hosted.id.topic_id) {
                 hosted.log.set_settings(topic.log);

@@ -33,6 +33,7 @@ fn values(kind: &Kind) -> String {
         Kind::Start => "latest, earliest, `by_duration:DURATION`".into(),
         Kind::TopicName => "a topic".into(),
         Kind::AddressLimits => "`IP:COUNT,…`".into(),
+        Kind::LogLevel => "error, warn, info, debug".into(),
     }
 }
 
