@@ -1,0 +1,116 @@
+"""Evaluates the unchanged rules with promtool, on series that are hard to cause on real nodes."""
+
+import json
+import subprocess
+
+from prometheus import CONFIG, RULES
+
+A, B = 'job="weir",instance="a"', 'job="weir",instance="b"'
+PARTITION = f'{A},group="g",topic="t",partition="0"'
+# A series has one sample a minute, and each case is evaluated after this number of minutes.
+MINUTES = 120
+ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
+STARTED_LONG_AGO = {f"process_start_time_seconds{{{A}}}": f"-86400x{MINUTES}"}
+
+
+def rising(per_minute):
+    return f"0+{per_minute}x{MINUTES}"
+
+
+def requests(api, error, failed):
+    """1,000 requests a minute."""
+    return {
+        f'weir_requests_total{{{A},api="{api}"}}': rising(1000),
+        f'weir_requests_failed_total{{{A},api="{api}"}}': failed,
+        f'weir_request_errors_total{{{A},api="{api}",error="{error}"}}': failed,
+    }
+
+
+def latency(api, slow):
+    """Of 1,000 requests a minute, `slow` take between 2 and 4 seconds."""
+    buckets = {"0.1": 1000 - slow, "2": 1000 - slow, "4": 1000, "+Inf": 1000}
+    name = f'weir_request_seconds_bucket{{{A},api="{api}",le="%s"}}'
+    return {name % bound: rising(count) for bound, count in buckets.items()}
+
+
+def lag(seconds, records):
+    return {
+        f"weir_group_lag_seconds{{{PARTITION}}}": seconds,
+        f"weir_group_lag_records{{{PARTITION}}}": f"{records}x{MINUTES}",
+    }
+
+
+def repaired(values):
+    return {f"weir_refilled_bytes_total{{{A}}}": values}
+
+
+# Each case has its series, and the only alert that fires, if any.
+CASES = {
+    "a node that never started": ({f"up{{{A}}}": ZERO}, "WeirNodeDown"),
+    "a job of another name": (
+        {'up{job="kafka",instance="a"}': "1x9 0x110", 'weir_build_info{job="kafka"}': "1x9"},
+        "WeirNodeDown",
+    ),
+    "another product": ({'up{job="postgres",instance="a"}': ZERO}, None),
+    "only the page of groups fails": (
+        {f"up{{{A}}}": ONE, f'up{{{A},page="groups"}}': ZERO, f"weir_ready{{{A}}}": ONE},
+        "WeirGroupMetricsIncomplete",
+    ),
+    "the page of groups is full": (
+        {f"weir_group_samples_left_out{{{A}}}": ONE},
+        "WeirGroupMetricsIncomplete",
+    ),
+    "standalone brokers share a job": (
+        {f"weir_controller_active{{{A}}}": ONE, f"weir_controller_active{{{B}}}": ONE},
+        None,
+    ),
+    "Apache Kafka has the controllers": (
+        {f"weir_controller_active{{{A}}}": ZERO, f"weir_controller_known{{{A}}}": ONE},
+        None,
+    ),
+    "a broker restarts": ({f"weir_partitions_under_replicated{{{A}}}": "0x114 9x5"}, None),
+    "a repair": (STARTED_LONG_AGO | repaired("0x99 4096x20"), "WeirCorruptData"),
+    "a repair before the first scrape": (
+        {f"process_start_time_seconds{{{A}}}": "_x100 6000x20"} | repaired("_x100 4096x20"),
+        "WeirCorruptData",
+    ),
+    "an old repair and a new Prometheus": (STARTED_LONG_AGO | repaired("_x100 4096x20"), None),
+    "2% of fetches fail": (
+        requests("Fetch", "KAFKA_STORAGE_ERROR", rising(20)),
+        "WeirRequestsFailing",
+    ),
+    "0.5% of fetches fail": (requests("Fetch", "KAFKA_STORAGE_ERROR", rising(5)), None),
+    "a leader change": (requests("Produce", "NOT_LEADER_OR_FOLLOWER", "0x115 900x4"), None),
+    "version negotiation": (requests("ApiVersions", "UNSUPPORTED_VERSION", rising(500)), None),
+    "quick transactions": (requests("Produce", "CONCURRENT_TRANSACTIONS", rising(500)), None),
+    "slow fetches": (latency("Fetch", 20), "WeirRequestsSlow"),
+    "rare slow fetches": (latency("Fetch", 5), None),
+    "joins wait for a rebalance": (latency("JoinGroup", 1000), None),
+    "a stopped group": (lag(rising(60), 500), "WeirConsumerLag"),
+    "a fast group between commits": (lag(f"5x{MINUTES}", 5_000_000), None),
+    "a group behind a transaction marker": (lag(rising(60), 1), None),
+    "one mistyped password": (
+        {f'weir_logins_failed_total{{{A},listener="SASL_SSL"}}': "0x115 1x4"},
+        None,
+    ),
+}
+
+
+def promtool_test(name, series, alert):
+    query = 'count by (alertname) (ALERTS{alertstate="firing"})'
+    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    return {
+        "name": name,
+        "interval": "1m",
+        "input_series": [{"series": key, "values": values} for key, values in series.items()],
+        "promql_expr_test": [{"expr": query, "eval_time": f"{MINUTES}m", "exp_samples": samples}],
+    }
+
+
+def synthetic_series(site):
+    tests = [promtool_test(name, *case) for name, case in CASES.items()]
+    file = site.top / "cases.yml"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": tests}))
+    for args in (["check", "config", CONFIG], ["test", "rules", file]):
+        done = subprocess.run(["promtool", *args], check=False, capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr
