@@ -66,6 +66,12 @@ enum Verb {
         #[arg(long)]
         kafka: bool,
     },
+    /// Fire and clear the alerts of deploy/ on real nodes, and run the dashboard's queries (needs Prometheus)
+    Alerts {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+    },
     /// Compare loadgen's producer with librdkafka's behind added network delay
     Fidelity {
         /// Also compare with Kafka's Java client (needs Java and Maven)
@@ -228,6 +234,7 @@ fn main() -> ExitCode {
         Verb::Compat { suite: Some(suite), only } => suites::run(&suite, &only),
         Verb::Procedures { only } => operations::procedures(&only),
         Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
+        Verb::Alerts { only } => compat::alerts::run(&only),
         Verb::Fidelity { java } => compat::fidelity::run(java),
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),

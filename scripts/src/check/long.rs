@@ -21,6 +21,8 @@ pub(crate) enum Part {
     Install,
     /// Upgrades from the binaries of every release, and their flags, JSON fields, metrics and API versions
     Releases,
+    /// The alert rules and the dashboard, with a real Prometheus
+    Alerts,
     /// Instruction counts against the baseline, and criterion against the last release
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
@@ -59,6 +61,7 @@ impl Part {
             Self::Backends => vec![Step::Backends],
             Self::Install => vec![Xtask(&["install-test"], &["git"])],
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
+            Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
             Self::Criterion => vec![
                 Xtask(&["bench", "--check"], &["valgrind"]),
                 Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),

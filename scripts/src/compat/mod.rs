@@ -1,5 +1,6 @@
 //! Tests with real clients, third-party suites and Apache Kafka.
 
+pub(crate) mod alerts;
 pub(crate) mod clients;
 pub(crate) mod connect;
 pub(crate) mod differential;
