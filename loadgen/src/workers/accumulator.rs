@@ -6,7 +6,7 @@
 
 use crate::histogram::Run;
 use crate::load::envelope::Envelope;
-use crate::load::keys::partition_of;
+use client::partition_of_key;
 use crate::load::schedule::Schedule;
 use crate::options::args::Partitioner;
 use crate::workers::batches::PartitionQueue;
@@ -158,7 +158,7 @@ impl Accumulator {
             // Those without a key take turns.
             let by_turns = self.made as usize / layout.topics.len() % partitions;
             let key = self.contents.key();
-            self.slot = first + key.map_or(by_turns, |key| partition_of(key, partitions));
+            self.slot = first + key.map_or(by_turns, |key| partition_of_key(key, partitions));
         }
         let record_bytes = self.contents.bytes();
         if self.partitioner == Partitioner::Sticky
