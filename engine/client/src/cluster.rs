@@ -5,7 +5,9 @@ use crate::connection::CLOSED;
 use crate::connection::Connection;
 use crate::settings::Settings;
 use model::ErrorCode;
-use runtime::timer;
+use runtime::notify::Notify;
+use runtime::{clock, timer};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
@@ -42,7 +44,12 @@ pub struct Cluster {
     connections: BTreeMap<String, Connection>,
     nodes: Vec<Node>,
     controller: i32,
+    /// The broker that receives the requests that any broker can serve, until one of them fails.
+    preferred: Option<String>,
 }
+
+/// `open_first` tries the next bootstrap broker in parallel after this time.
+const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 
 /// Why a request failed that was for the controllers. The protocol has no error for a broker that reaches none.
 fn of_controllers(why: String) -> String {
@@ -61,15 +68,62 @@ impl Cluster {
     /// # Errors
     /// None of them answers.
     pub async fn open(servers: &str, settings: &Settings) -> Result<Self, String> {
-        let mut cluster = Self {
+        let mut cluster = Self::new(servers, settings);
+        cluster.metadata(Some(Vec::new())).await?;
+        Ok(cluster)
+    }
+
+    fn new(servers: &str, settings: &Settings) -> Self {
+        Self {
             servers: servers.to_owned(),
             settings: settings.clone(),
             connections: BTreeMap::new(),
             nodes: Vec::new(),
             controller: -1,
+            preferred: None,
+        }
+    }
+
+    /// As `open`, for interactive use: a broker that hangs does not hold up the next one, and the
+    /// broker that responds also serves the later requests.
+    ///
+    /// # Errors
+    /// No broker responds within the timeout. The message has the reason for each.
+    pub async fn open_first(servers: &str, settings: &Settings) -> Result<Self, String> {
+        let addresses: Vec<&str> = servers.split(',').map(str::trim).collect();
+        let (started, timeout) = (clock::now(), settings.timeout());
+        let (opened, changed) = (RefCell::new(None), Notify::default());
+        let failures = RefCell::new(BTreeMap::new());
+        let attempt = async |(rank, address): (u32, &&str)| {
+            let others_failed =
+                changed.until(|| (failures.borrow().len() >= rank as usize).then_some(()));
+            let delay = NEXT_BOOTSTRAP_AFTER.min(timeout / addresses.len() as u32) * rank;
+            timer::before(Some(started + delay), others_failed).await;
+            let open = timer::before(Some(started + timeout), Self::open_at(address, settings));
+            let timed_out =
+                || Err(format!("cannot reach broker {address}: no response within {timeout:?}"));
+            match open.await.unwrap_or_else(timed_out) {
+                Ok(cluster) => _ = opened.borrow_mut().get_or_insert(cluster),
+                Err(why) => _ = failures.borrow_mut().insert(rank, why),
+            }
+            changed.notify();
         };
-        cluster.metadata(Some(Vec::new())).await?;
-        Ok(cluster)
+        let attempts = runtime::all((0..).zip(&addresses).map(&attempt).collect());
+        runtime::race(attempts, changed.until(|| opened.borrow().as_ref().map(|_| ()))).await;
+        let failures: Vec<String> = failures.take().into_values().collect();
+        let cluster = opened.take().ok_or_else(|| failures.join("; "))?;
+        Ok(Self { servers: servers.to_owned(), ..cluster })
+    }
+
+    async fn open_at(address: &str, settings: &Settings) -> Result<Self, String> {
+        let cluster = Self::open(address, settings).await?;
+        Ok(Self { preferred: Some(address.to_owned()), ..cluster })
+    }
+
+    /// The settings of its connections.
+    #[must_use]
+    pub fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// The brokers there were when last asked.
@@ -87,15 +141,35 @@ impl Cluster {
         Ok(self.connections.get_mut(address).expect("inserted above"))
     }
 
-    /// Any broker that answers.
-    async fn any(&mut self) -> Result<&mut Connection, String> {
+    /// Runs `call` on the connection to a broker. The connection is kept only if the call succeeds,
+    /// because a failed or cancelled call may leave a response unread.
+    async fn on_connection<T>(
+        &mut self,
+        address: &str,
+        call: impl AsyncFnOnce(&mut Connection) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let preferred = self.preferred.take_if(|preferred| preferred == address);
+        self.connection(address).await?;
+        let mut connection = self.connections.remove(address).expect("connected above");
+        let result = call(&mut connection).await.map_err(|why| format!("broker {address}: {why}"))?;
+        self.connections.insert(address.to_owned(), connection);
+        self.preferred = self.preferred.take().or(preferred);
+        Ok(result)
+    }
+
+    /// The address of the broker that receives the requests that any broker can serve.
+    ///
+    /// # Errors
+    /// No broker accepts a connection.
+    pub async fn any_address(&mut self) -> Result<String, String> {
         let known = self.nodes.iter().map(|node| node.address.clone());
         let servers = self.servers.split(',').map(|server| server.trim().to_owned());
-        let all: Vec<String> = known.chain(servers).filter(|server| !server.is_empty()).collect();
+        let all = self.preferred.clone().into_iter().chain(known).chain(servers);
+        let all: Vec<String> = all.filter(|server| !server.is_empty()).collect();
         let mut last = format!("{:?} is not a broker address; use HOST:PORT", self.servers);
         for address in all {
             match self.connection(&address).await {
-                Ok(_) => return self.connection(&address).await,
+                Ok(_) => return Ok(address),
                 Err(why) => last = why,
             }
         }
@@ -107,7 +181,8 @@ impl Cluster {
     /// # Errors
     /// As `Connection::ask`.
     pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
-        self.any().await?.ask(request).await
+        let address = self.any_address().await?;
+        self.ask_at(&address, request).await
     }
 
     /// A group's committed offsets, asked of its coordinator.
@@ -119,7 +194,8 @@ impl Cluster {
         group: &str,
     ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, String> {
         let address = self.coordinator_of(group).await?;
-        committed_offsets(self.connection(&address).await?, group, None).await
+        let fetch = async |connection: &mut Connection| committed_offsets(connection, group, None).await;
+        self.on_connection(&address, fetch).await
     }
 
     /// Asks the broker at an address.
@@ -131,7 +207,18 @@ impl Cluster {
         address: &str,
         request: &Q,
     ) -> Result<A, String> {
-        self.connection(address).await?.ask(request).await
+        self.request_within(address, request, self.settings.timeout()).await
+    }
+
+    /// As `ask_at`, with another time limit.
+    pub(crate) async fn request_within<Q: Message, A: Message>(
+        &mut self,
+        address: &str,
+        request: &Q,
+        limit: Duration,
+    ) -> Result<A, String> {
+        let call = async |connection: &mut Connection| connection.request_within(request, limit).await;
+        self.on_connection(address, call).await
     }
 
     /// Asks the controller, which creates and deletes topics.
@@ -161,7 +248,8 @@ impl Cluster {
     /// # Errors
     /// No broker answers.
     pub async fn speaks(&mut self, key: wire::ApiKey) -> Result<bool, String> {
-        Ok(self.any().await?.version(key, i16::MAX).is_ok())
+        let address = self.any_address().await?;
+        Ok(self.connection(&address).await?.version(key, i16::MAX).is_ok())
     }
 
     /// Topics, brokers and leaders; `None`: all topics.
@@ -210,10 +298,28 @@ impl Cluster {
         self.find(Coordinated::Transaction, id).await
     }
 
+    /// One attempt to find a group's coordinator.
+    pub(crate) async fn look_up_coordinator(
+        &mut self,
+        group: &str,
+    ) -> Result<Result<String, ErrorCode>, String> {
+        self.look_up(Coordinated::Group, group).await
+    }
+
+    async fn look_up(
+        &mut self,
+        what: Coordinated,
+        key: &str,
+    ) -> Result<Result<String, ErrorCode>, String> {
+        let address = self.any_address().await?;
+        let call = async |connection: &mut Connection| find_coordinator_of(connection, what, key).await;
+        self.on_connection(&address, call).await
+    }
+
     async fn find(&mut self, what: Coordinated, key: &str) -> Result<String, String> {
         let mut last = String::new();
         for _ in 0..50 {
-            match find_coordinator_of(self.any().await?, what, key).await? {
+            match self.look_up(what, key).await? {
                 Ok(address) => return Ok(address),
                 Err(error) if error.is_retriable() => last = error.name().to_owned(),
                 Err(error) => return Err(format!("{} {key}: {}", what.name(), error.name())),

@@ -222,12 +222,21 @@ impl Connection {
     /// # Errors
     /// No common version, no answer in time, a broken connection or a malformed answer.
     pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+        self.request_within(request, self.settings.timeout()).await
+    }
+
+    /// As `ask`, with another time limit.
+    pub(crate) async fn request_within<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+        limit: Duration,
+    ) -> Result<A, String> {
         let newest = match Q::KEY {
             ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
             key => key.api().version_max,
         };
         let version = self.version(Q::KEY, newest)?;
-        self.ask_within(request, version, self.settings.timeout()).await
+        self.ask_within(request, version, limit).await
     }
 
     /// As `ask`, in a version and within a time of one's own.

@@ -4,6 +4,7 @@
 //! In: an address. Out: typed responses. Never: retries beyond the caller's timeout.
 #![forbid(unsafe_code)]
 
+mod assignors;
 mod blocking;
 mod client_file;
 mod cluster;
@@ -11,6 +12,7 @@ mod connection;
 mod http;
 mod jaas_file;
 mod leaders;
+mod member;
 mod names;
 mod partitioner;
 mod reach;
@@ -21,6 +23,7 @@ mod sasl;
 mod settings;
 mod snapshots;
 mod tokens;
+mod writer;
 
 pub use client_file::{is_security_setting, parse_client_file};
 pub use cluster::{
@@ -31,6 +34,7 @@ pub use connection::{Connection, receive_frame};
 pub use http::{HttpRequest, http_get};
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
+pub use member::GroupMember;
 pub use names::addresses_of;
 pub use partitioner::partition_of_key;
 pub use reach::{is_refused, listens, within};
@@ -39,3 +43,4 @@ pub use records::{ConsumedRecord, Header};
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};
 pub use transport::Stream;
+pub use writer::{Acks, NewRecord, TopicWriter, WriteFailures};

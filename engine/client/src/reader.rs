@@ -174,8 +174,8 @@ impl TopicReader {
         partitions: &[i32],
         timestamp: i64,
     ) -> Result<BTreeMap<i32, i64>, String> {
-        let deadline = clock::now() + self.routes.settings.timeout();
-        let mut found = BTreeMap::new();
+        let timeout = self.routes.settings.timeout();
+        let (mut found, mut deadline) = (BTreeMap::new(), None);
         loop {
             let mut by_leader: BTreeMap<String, Vec<i32>> = BTreeMap::new();
             let mut failure = None;
@@ -190,7 +190,7 @@ impl TopicReader {
                 failure = listed.or(failure);
             }
             let Some(failure) = failure else { return Ok(found) };
-            if clock::now() >= deadline {
+            if clock::now() >= *deadline.get_or_insert(clock::now() + timeout) {
                 return Err(failure);
             }
             timer::sleep(BACKOFF).await;

@@ -90,7 +90,9 @@ impl Routes {
         async move {
             match idle {
                 Some(connection) => Ok(connection),
-                None => Connection::open(&address, &settings).await,
+                None => Connection::open(&address, &settings).await.map_err(|why| {
+                    format!("{why}; the cluster advertises this address for a partition leader")
+                }),
             }
         }
     }

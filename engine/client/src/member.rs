@@ -1,0 +1,328 @@
+//! A member of a consumer group in the classic protocol: it joins, sends heartbeats and commits.
+
+use crate::assignors::{ASSIGNORS, assign};
+use crate::cluster::Cluster;
+use crate::routes::BACKOFF;
+use model::ErrorCode;
+use runtime::clock::{self, Nanos};
+use runtime::timer;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use wire::ApiKey;
+use wire::consumer_protocol::{assignment, partitions_of, subscription, topics_of};
+use wire::messages::{
+    HeartbeatRequest, HeartbeatResponse, JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
+    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, Message, OffsetCommitPartition,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchGroup,
+    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, SyncGroupAssignment,
+    SyncGroupRequest, SyncGroupResponse,
+};
+
+const PROTOCOL_TYPE: &str = "consumer";
+/// Kafka's defaults of `session.timeout.ms` and `max.poll.interval.ms`.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The group leader checks at this interval whether a subscribed topic has new partitions.
+const METADATA_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A group member that subscribes to one topic. It has no background task: the caller calls
+/// `heartbeat` often, and `join` whenever `must_join` is true. Every method may be cancelled.
+pub struct GroupMember {
+    cluster: Cluster,
+    group: String,
+    topic: String,
+    coordinator: Option<String>,
+    member_id: String,
+    generation: i32,
+    must_join: bool,
+    heartbeat_at: Nanos,
+    /// The partition counts behind the current assignment, if this member computed it.
+    assigned_counts: Option<BTreeMap<String, usize>>,
+    metadata_at: Nanos,
+}
+
+impl GroupMember {
+    /// A member that has not joined yet.
+    #[must_use]
+    pub fn new(cluster: Cluster, group: &str, topic: &str) -> Self {
+        Self {
+            cluster,
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            coordinator: None,
+            member_id: String::new(),
+            generation: -1,
+            must_join: true,
+            heartbeat_at: clock::now(),
+            assigned_counts: None,
+            metadata_at: clock::now(),
+        }
+    }
+
+    /// Whether the assignment has ended. The caller then commits and calls `join`.
+    #[must_use]
+    pub fn must_join(&self) -> bool {
+        self.must_join
+    }
+
+    /// Takes part in a rebalance, and returns the assigned partitions of the topic.
+    ///
+    /// # Errors
+    /// The group rejects the member, or its coordinator is unavailable until the timeout.
+    pub async fn join(&mut self) -> Result<Vec<i32>, String> {
+        let protocol = |name: &str| JoinGroupProtocol {
+            name: name.to_owned(),
+            metadata: subscription(&[self.topic.as_str()]),
+        };
+        let mut request = JoinGroupRequest {
+            group_id: self.group.clone(),
+            session_timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
+            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
+            protocol_type: PROTOCOL_TYPE.to_owned(),
+            protocols: ASSIGNORS.map(protocol).to_vec(),
+            ..Default::default()
+        };
+        loop {
+            request.member_id.clone_from(&self.member_id);
+            let (joined, error) = self.call(&request, |r: &JoinGroupResponse| r.error_code).await?;
+            if matches!(error, ErrorCode::None | ErrorCode::MemberIdRequired) {
+                self.member_id.clone_from(&joined.member_id);
+            }
+            if error == ErrorCode::MemberIdRequired {
+                continue;
+            }
+            if self.is_accepted(error)?
+                && let Some(partitions) = self.sync(joined).await?
+            {
+                self.must_join = false;
+                return Ok(partitions);
+            }
+            timer::sleep(BACKOFF).await;
+        }
+    }
+
+    /// The assigned partitions, or `None` if another rebalance has started.
+    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<Option<Vec<i32>>, String> {
+        self.generation = joined.generation_id;
+        self.assigned_counts = None;
+        let mut assignments = Vec::new();
+        if joined.leader == self.member_id {
+            let mut members = joined.members;
+            members.sort_by_key(|member| (member.group_instance_id.clone(), member.member_id.clone()));
+            let subscriptions: Vec<Vec<String>> =
+                members.iter().map(|one| topics_of(&one.metadata).unwrap_or_default()).collect();
+            let topics = subscriptions.iter().flatten().cloned().collect();
+            let counts = self.partition_counts(topics).await?;
+            let assignor = joined.protocol_name.as_deref().unwrap_or_default();
+            for (member, own) in members.into_iter().zip(assign(assignor, &subscriptions, &counts)) {
+                let (member_id, assignment) = (member.member_id, assignment(&own));
+                assignments.push(SyncGroupAssignment { member_id, assignment });
+            }
+            self.assigned_counts = Some(counts);
+        }
+        let request = SyncGroupRequest {
+            group_id: self.group.clone(),
+            generation_id: self.generation,
+            member_id: self.member_id.clone(),
+            group_instance_id: None,
+            protocol_type: Some(PROTOCOL_TYPE.to_owned()),
+            protocol_name: joined.protocol_name,
+            assignments,
+        };
+        let (synced, error) = self.call(&request, |r: &SyncGroupResponse| r.error_code).await?;
+        if !self.is_accepted(error)? {
+            return Ok(None);
+        }
+        let mut assigned = partitions_of(&synced.assignment)
+            .ok_or_else(|| format!("group {}: the assignment is malformed", self.group))?;
+        Ok(Some(assigned.remove(&self.topic).unwrap_or_default()))
+    }
+
+    async fn partition_counts(
+        &mut self,
+        topics: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, usize>, String> {
+        self.metadata_at = clock::now() + METADATA_INTERVAL;
+        let metadata = self.cluster.metadata(Some(topics.into_iter().collect())).await?;
+        let topics = metadata.topics.into_iter();
+        Ok(topics.filter_map(|topic| Some((topic.name?, topic.partitions.len()))).collect())
+    }
+
+    /// Sends a heartbeat if one is due.
+    ///
+    /// # Errors
+    /// As `join`.
+    pub async fn heartbeat(&mut self) -> Result<(), String> {
+        if self.member_id.is_empty() || clock::now() < self.heartbeat_at {
+            return Ok(());
+        }
+        let request = HeartbeatRequest {
+            group_id: self.group.clone(),
+            generation_id: self.generation,
+            member_id: self.member_id.clone(),
+            group_instance_id: None,
+        };
+        let (_, error) = self.call(&request, |r: &HeartbeatResponse| r.error_code).await?;
+        self.heartbeat_at = clock::now() + HEARTBEAT_INTERVAL;
+        if self.is_accepted(error)?
+            && clock::now() >= self.metadata_at
+            && let Some(assigned) = self.assigned_counts.clone()
+            && let Ok(current) = self.partition_counts(assigned.keys().cloned().collect()).await
+        {
+            self.must_join |= current != assigned;
+        }
+        Ok(())
+    }
+
+    /// The committed offsets of those of these partitions that have one.
+    ///
+    /// # Errors
+    /// As `join`.
+    pub async fn committed(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, String> {
+        let topics = Some(vec![OffsetFetchTopic {
+            name: self.topic.clone(),
+            partition_indexes: partitions.to_vec(),
+            ..Default::default()
+        }]);
+        let group_id = self.group.clone();
+        let group = OffsetFetchGroup {
+            group_id: group_id.clone(),
+            topics: topics.clone(),
+            ..Default::default()
+        };
+        let request =
+            OffsetFetchRequest { group_id, topics, groups: vec![group], require_stable: true };
+        let results = |response: &OffsetFetchResponse| -> Vec<_> {
+            let topics = response.groups.iter().flat_map(|group| &group.topics);
+            topics.chain(&response.topics).flat_map(|topic| topic.partitions.clone()).collect()
+        };
+        let error_of = |response: &OffsetFetchResponse| {
+            let groups = response.groups.iter().map(|group| group.error_code);
+            let partitions = results(response).into_iter().map(|result| result.error_code);
+            first_error(groups.chain([response.error_code]).chain(partitions))
+        };
+        let (response, error) = self.call(&request, error_of).await?;
+        if error != ErrorCode::None {
+            return Err(self.failure(error));
+        }
+        let results = results(&response).into_iter();
+        Ok(results.filter_map(|one| Some((one.partition_index, one.committed_offset?))).collect())
+    }
+
+    /// Commits offsets. Returns false if a rebalance has taken the partitions from this member.
+    ///
+    /// # Errors
+    /// As `join`.
+    pub async fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<bool, String> {
+        let partition = |(&partition_index, &committed_offset): (&i32, &i64)| OffsetCommitPartition {
+            partition_index,
+            committed_offset,
+            committed_metadata: Some(String::new()),
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: self.group.clone(),
+            generation_id: self.generation,
+            member_id: self.member_id.clone(),
+            topics: vec![OffsetCommitTopic {
+                name: self.topic.clone(),
+                partitions: offsets.iter().map(partition).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let error_of = |response: &OffsetCommitResponse| {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            first_error(partitions.map(|result| result.error_code))
+        };
+        let (_, error) = self.call(&request, error_of).await?;
+        self.is_accepted(error)
+    }
+
+    /// Leaves the group, so that the other members take over at once. If the request fails, the
+    /// coordinator removes the member after the session timeout.
+    pub async fn leave(&mut self) {
+        let member_id = std::mem::take(&mut self.member_id);
+        let Some(coordinator) = self.coordinator.take().filter(|_| !member_id.is_empty()) else {
+            return;
+        };
+        let members = vec![LeavingMember { member_id: member_id.clone(), ..Default::default() }];
+        let request = LeaveGroupRequest { group_id: self.group.clone(), member_id, members };
+        let _ = self.cluster.ask_at::<_, LeaveGroupResponse>(&coordinator, &request).await;
+    }
+
+    /// Whether a request succeeded. An error that a rebalance resolves sets `must_join`.
+    fn is_accepted(&mut self, error: ErrorCode) -> Result<bool, String> {
+        match error {
+            ErrorCode::None => return Ok(true),
+            ErrorCode::UnknownMemberId => self.member_id.clear(),
+            ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {}
+            error => return Err(self.failure(error)),
+        }
+        self.must_join = true;
+        Ok(false)
+    }
+
+    fn failure(&self, error: ErrorCode) -> String {
+        let remedy = match error {
+            ErrorCode::InconsistentGroupProtocol => {
+                " The other members must be consumers that offer the range or roundrobin assignor."
+            }
+            _ => "",
+        };
+        format!("group {}: {} ({}{remedy})", self.group, error.name(), error.meaning())
+    }
+
+    /// Sends a request to the coordinator. Retries transient failures until the timeout.
+    async fn call<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+        error_of: impl Fn(&A) -> i16,
+    ) -> Result<(A, ErrorCode), String> {
+        let timeout = self.cluster.settings().timeout();
+        let mut deadline = None;
+        loop {
+            let why = match self.attempt(request).await {
+                Ok(Ok(response)) => match ErrorCode::from_code(error_of(&response)) {
+                    error if error.is_retriable() => self.failure(error),
+                    error => return Ok((response, error)),
+                },
+                Ok(Err(error)) if error.is_retriable() => self.failure(error),
+                Ok(Err(error)) => return Err(self.failure(error)),
+                Err(why) => format!("group {}: {why}", self.group),
+            };
+            self.coordinator = None;
+            if clock::now() >= *deadline.get_or_insert(clock::now() + timeout) {
+                return Err(why);
+            }
+            timer::sleep(BACKOFF).await;
+        }
+    }
+
+    /// The inner error is that of the coordinator lookup.
+    async fn attempt<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+    ) -> Result<Result<A, ErrorCode>, String> {
+        let address = match self.coordinator.clone() {
+            Some(address) => address,
+            None => match self.cluster.look_up_coordinator(&self.group).await? {
+                Ok(address) => self.coordinator.insert(address).clone(),
+                Err(error) => return Ok(Err(error)),
+            },
+        };
+        // The coordinator holds these two requests until the other members have sent theirs.
+        let held = match Q::KEY {
+            ApiKey::JoinGroup => REBALANCE_TIMEOUT,
+            ApiKey::SyncGroup => SESSION_TIMEOUT,
+            _ => Duration::ZERO,
+        };
+        let limit = self.cluster.settings().timeout() + held;
+        self.cluster.request_within(&address, request, limit).await.map(Ok)
+    }
+}
+
+fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
+    codes.find(|code| *code != 0).unwrap_or(0)
+}
