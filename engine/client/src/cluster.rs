@@ -151,7 +151,8 @@ impl Cluster {
         let preferred = self.preferred.take_if(|preferred| preferred == address);
         self.connection(address).await?;
         let mut connection = self.connections.remove(address).expect("connected above");
-        let result = call(&mut connection).await.map_err(|why| format!("broker {address}: {why}"))?;
+        let result =
+            call(&mut connection).await.map_err(|why| format!("broker {address}: {why}"))?;
         self.connections.insert(address.to_owned(), connection);
         self.preferred = self.preferred.take().or(preferred);
         Ok(result)
@@ -194,7 +195,8 @@ impl Cluster {
         group: &str,
     ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, String> {
         let address = self.coordinator_of(group).await?;
-        let fetch = async |connection: &mut Connection| committed_offsets(connection, group, None).await;
+        let fetch =
+            async |connection: &mut Connection| committed_offsets(connection, group, None).await;
         self.on_connection(&address, fetch).await
     }
 
@@ -217,7 +219,8 @@ impl Cluster {
         request: &Q,
         limit: Duration,
     ) -> Result<A, String> {
-        let call = async |connection: &mut Connection| connection.request_within(request, limit).await;
+        let call =
+            async |connection: &mut Connection| connection.request_within(request, limit).await;
         self.on_connection(address, call).await
     }
 
@@ -312,7 +315,8 @@ impl Cluster {
         key: &str,
     ) -> Result<Result<String, ErrorCode>, String> {
         let address = self.any_address().await?;
-        let call = async |connection: &mut Connection| find_coordinator_of(connection, what, key).await;
+        let call =
+            async |connection: &mut Connection| find_coordinator_of(connection, what, key).await;
         self.on_connection(&address, call).await
     }
 

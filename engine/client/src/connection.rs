@@ -181,7 +181,8 @@ impl Connection {
 
     async fn negotiate(&mut self) -> Result<(), String> {
         let asked = ApiVersionsRequest::default();
-        let response: ApiVersionsResponse = self.ask_within(&asked, 0, self.settings.timeout()).await?;
+        let response: ApiVersionsResponse =
+            self.ask_within(&asked, 0, self.settings.timeout()).await?;
         for api in response.api_keys {
             self.versions.insert(api.api_key, (api.min_version, api.max_version));
         }

@@ -109,13 +109,15 @@ impl GroupMember {
         let mut assignments = Vec::new();
         if joined.leader == self.member_id {
             let mut members = joined.members;
-            members.sort_by_key(|member| (member.group_instance_id.clone(), member.member_id.clone()));
+            members
+                .sort_by_key(|member| (member.group_instance_id.clone(), member.member_id.clone()));
             let subscriptions: Vec<Vec<String>> =
                 members.iter().map(|one| topics_of(&one.metadata).unwrap_or_default()).collect();
             let topics = subscriptions.iter().flatten().cloned().collect();
             let counts = self.partition_counts(topics).await?;
             let assignor = joined.protocol_name.as_deref().unwrap_or_default();
-            for (member, own) in members.into_iter().zip(assign(assignor, &subscriptions, &counts)) {
+            for (member, own) in members.into_iter().zip(assign(assignor, &subscriptions, &counts))
+            {
                 let (member_id, assignment) = (member.member_id, assignment(&own));
                 assignments.push(SyncGroupAssignment { member_id, assignment });
             }
@@ -215,12 +217,13 @@ impl GroupMember {
     /// # Errors
     /// As `join`.
     pub async fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<bool, String> {
-        let partition = |(&partition_index, &committed_offset): (&i32, &i64)| OffsetCommitPartition {
-            partition_index,
-            committed_offset,
-            committed_metadata: Some(String::new()),
-            ..Default::default()
-        };
+        let partition =
+            |(&partition_index, &committed_offset): (&i32, &i64)| OffsetCommitPartition {
+                partition_index,
+                committed_offset,
+                committed_metadata: Some(String::new()),
+                ..Default::default()
+            };
         let request = OffsetCommitRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,

@@ -158,8 +158,8 @@ mod tests {
     #[test]
     fn only_the_aborted_transaction_of_a_producer_is_skipped() {
         let batch = |offset, id| two_records(offset, Some(id), Compression::None);
-        let log =
-            [batch(0, 1), batch(2, 2), marker(4, 1, false), batch(5, 1), marker(7, 1, true)].concat();
+        let log = [batch(0, 1), batch(2, 2), marker(4, 1, false), batch(5, 1), marker(7, 1, true)]
+            .concat();
         let aborted = vec![AbortedTransaction { producer_id: 1, first_offset: 0 }];
         let (records, next) = decode(&log, 0, aborted).unwrap();
         assert_eq!(records.iter().map(|record| record.offset).collect::<Vec<_>>(), [2, 3, 5, 6]);

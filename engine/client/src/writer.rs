@@ -52,7 +52,8 @@ impl NewRecord {
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         let size = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers = self.headers.iter().map(|(key, value)| FRAMING_BYTES + key.len() + size(value));
+        let headers =
+            self.headers.iter().map(|(key, value)| FRAMING_BYTES + key.len() + size(value));
         FRAMING_BYTES + size(&self.key) + size(&self.value) + headers.sum::<usize>()
     }
 }

@@ -1,6 +1,6 @@
 //! The command line of `weir`.
 
-use crate::{admin, doctor, recovery, serve, tools};
+use crate::{admin, doctor, output, recovery, serve, tools};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
@@ -30,7 +30,8 @@ pub fn command() -> Command {
         .subcommand(inspect_command())
         .subcommand(repair_command())
         .subcommands(recovery::commands())
-        .subcommand(completion);
+        .subcommand(completion)
+        .subcommand(Command::new("version").about("Print the version and the commit"));
     admin::augment(command)
 }
 
@@ -112,7 +113,7 @@ fn repair_command() -> Command {
 /// Runs the program with these arguments. Exit codes: 0 done or stopped as asked, 1 could not start
 /// or go on, or the cluster refused, 2 wrong usage or settings, 3 damage found (`inspect`, `repair`).
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    run(args.into_iter().collect())
+    output::exit_code(run(args.into_iter().collect()))
 }
 
 fn run(args: Vec<OsString>) -> ExitCode {
@@ -130,7 +131,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
                     let _ = writeln!(std::io::stderr(), "{}", printable(line));
                 }
             } else {
-                let _ = error.print();
+                output::check(error.print());
             }
             return ExitCode::from(u8::from(error.use_stderr()) * 2);
         }
@@ -157,7 +158,11 @@ fn run(args: Vec<OsString>) -> ExitCode {
             let shell: Shell = *args.get_one("shell").expect("clap requires it");
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut command(), "weir", &mut script);
-            let _ = std::io::stdout().write_all(&script);
+            output::write(&script);
+            ExitCode::SUCCESS
+        }
+        ("version", _) => {
+            output::write(format!("weir {}\n", crate::VERSION).as_bytes());
             ExitCode::SUCCESS
         }
         ("serve", args) => serve::run(args),

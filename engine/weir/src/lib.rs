@@ -6,6 +6,7 @@
 mod admin;
 pub mod cli;
 mod doctor;
+mod output;
 mod recovery;
 mod serve;
 mod tools;

@@ -17,8 +17,7 @@ const DAMAGED: u8 = 3;
 /// Prints one line, with control characters escaped.
 macro_rules! say {
     ($($arg:tt)*) => {
-        // A closed pipe is no failure of ours.
-        let _ = writeln!(std::io::stdout(), "{}", model::text::printable(&format!($($arg)*)));
+        $crate::output::write(format!("{}\n", model::text::printable(&format!($($arg)*))).as_bytes());
     };
 }
 pub(crate) use say;

@@ -6,7 +6,6 @@
 
 use crate::histogram::Run;
 use crate::load::envelope::Envelope;
-use client::partition_of_key;
 use crate::load::schedule::Schedule;
 use crate::options::args::Partitioner;
 use crate::workers::batches::PartitionQueue;
@@ -15,6 +14,7 @@ use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::Window;
 use crate::workers::sender::BatchSender;
 use crate::workers::verifier::Span;
+use client::partition_of_key;
 use model::limits;
 use runtime::clock::{self, Nanos};
 use std::collections::VecDeque;

@@ -43,12 +43,6 @@ struct ConnectionFlags {
 pub(crate) struct Where(ConnectionFlags);
 
 impl Where {
-    /// Whether a flag, a variable or a profile names a cluster.
-    pub(crate) fn is_given(&self) -> bool {
-        let ConnectionFlags { bootstrap_server, command_config, profile, .. } = &self.0;
-        bootstrap_server.is_some() || command_config.is_some() || profile.is_some()
-    }
-
     /// The value of `--timeout`.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.0.timeout

@@ -1,6 +1,8 @@
 //! What a broker refused, in words.
 
 use model::ErrorCode;
+use model::text::printable;
+use std::io::Write;
 use std::sync::LazyLock;
 
 /// Separates the failures within one error. It is random so that no name can contain it.
@@ -21,4 +23,9 @@ pub(super) fn all_fine(failures: Vec<String>) -> Result<(), String> {
 /// Splits an error into the failures that [`all_fine`] joined, to print each on its own line.
 pub(super) fn split(error: &str) -> impl Iterator<Item = &str> {
     error.split(SEPARATOR.as_str())
+}
+
+/// Prints one line on standard error, while the command continues.
+pub(super) fn report(line: &str) {
+    let _ = writeln!(std::io::stderr(), "weir: {}", printable(line));
 }

@@ -1,6 +1,7 @@
 //! `weir group`.
 
 use super::failures::{all_fine, refused};
+use super::lag::{self, PartitionLag};
 use super::offsets::{EARLIEST, LATEST, Partition, list};
 use super::share_group::{self, ShareOffset};
 use super::view::{Format, View, print_line};
@@ -17,9 +18,9 @@ use wire::messages::{
     DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedAssignment,
     DescribedConsumer, DescribedConsumerGroup, DescribedGroupMember, DescribedShareGroup,
     DescribedShareMember, DescribedStreamsGroup, DescribedStreamsMember, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse,
-    OffsetDeleteTopic,
+    ListGroupsResponse, ListedGroup, OffsetCommitPartition, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopic,
 };
 
 #[derive(Subcommand)]
@@ -42,6 +43,11 @@ pub(crate) enum Verb {
         /// group and lead the partition
         #[arg(long, conflicts_with = "members")]
         deliveries: bool,
+    },
+    /// Show the lag of groups, summed for each topic
+    Lag {
+        /// Group ids (default: all groups)
+        groups: Vec<String>,
     },
     /// List group members with their epochs and assignments
     Members {
@@ -103,6 +109,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             share_group::deliveries(cluster, groups, format).await
         }
         Verb::Describe { groups, .. } => describe(cluster, groups, format).await,
+        Verb::Lag { groups } => lag_by_topic(cluster, groups, format).await,
         Verb::Delete { groups } => delete(cluster, groups).await,
         Verb::DeleteOffsets { group, topic } => delete_offsets(cluster, group, topic).await,
         Verb::ResetOffsets {
@@ -127,12 +134,11 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
     }
 }
 
-async fn list_groups(
+/// The groups in these states, or all groups, each with the id of its coordinator.
+async fn all_groups(
     cluster: &mut Cluster,
     states: Vec<String>,
-    format: Format,
-) -> Result<(), String> {
-    let mut view = View::new(&["GROUP", "TYPE", "PROTOCOL", "STATE", "COORDINATOR"]);
+) -> Result<Vec<(ListedGroup, i32)>, String> {
     let mut found = Vec::new();
     for node in cluster.nodes().to_vec() {
         let request = ListGroupsRequest { states_filter: states.clone(), types_filter: Vec::new() };
@@ -143,7 +149,16 @@ async fn list_groups(
         found.extend(response.groups.into_iter().map(|group| (group, node.id)));
     }
     found.sort_by(|(a, _), (b, _)| a.group_id.cmp(&b.group_id));
-    for (group, node) in found {
+    Ok(found)
+}
+
+async fn list_groups(
+    cluster: &mut Cluster,
+    states: Vec<String>,
+    format: Format,
+) -> Result<(), String> {
+    let mut view = View::new(&["GROUP", "TYPE", "PROTOCOL", "STATE", "COORDINATOR"]);
+    for (group, node) in all_groups(cluster, states).await? {
         view.row(vec![
             json!(group.group_id),
             // Brokers from before KIP-848 know one type, and do not name it.
@@ -322,6 +337,61 @@ const OFFSET_COLUMNS: [&str; 9] = [
     "CLIENT-ID",
 ];
 
+/// The group, and its lag in each partition that has a committed offset or a consumer.
+async fn lags(cluster: &mut Cluster, group: &str) -> Result<(Shown, Vec<PartitionLag>), String> {
+    let shown = described(cluster, group).await?;
+    let position = position(cluster, group, shown.is_share).await?;
+    // Several members of a share group may have a partition. One of them is shown.
+    let mut owners = BTreeMap::new();
+    for (owner, member) in shown.members.iter().enumerate() {
+        for (topic, indexes) in member.assigned.iter().flatten() {
+            owners.extend(indexes.iter().map(|index| ((topic.clone(), *index), owner)));
+        }
+    }
+    let mut partitions: Vec<Partition> = position.keys().chain(owners.keys()).cloned().collect();
+    partitions.sort();
+    partitions.dedup();
+    let ends = list(cluster, &partitions, LATEST, false).await?;
+    let starts = list(cluster, &partitions, EARLIEST, false).await?;
+    let lag = |partition: Partition| {
+        let (current, end) = (position.get(&partition), ends.get(&partition).copied());
+        // Deleted records cannot be consumed, so they are no lag.
+        let start = starts.get(&partition).copied().unwrap_or(0);
+        let to_end = |(at, end): (&ShareOffset, i64)| (end - at.start.max(start)).max(0);
+        let reported = current.and_then(|current| current.lag);
+        PartitionLag {
+            committed: current.map(|current| current.start),
+            end,
+            lag: reported.or_else(|| current.zip(end).map(to_end)),
+            owner: owners.get(&partition).copied(),
+            partition,
+        }
+    };
+    let lags = partitions.into_iter().map(lag).collect();
+    Ok((shown, lags))
+}
+
+async fn lag_by_topic(
+    cluster: &mut Cluster,
+    mut groups: Vec<String>,
+    format: Format,
+) -> Result<(), String> {
+    if groups.is_empty() {
+        let all = all_groups(cluster, Vec::new()).await?;
+        groups = all.into_iter().map(|(group, _)| group.group_id).collect();
+        groups.dedup();
+    }
+    let (mut view, mut failures) = (lag::view(), Vec::new());
+    for group in groups {
+        failures.extend(match lags(cluster, &group).await {
+            Ok((shown, partitions)) => lag::add_rows(&mut view, &group, &shown.state, &partitions),
+            Err(why) => vec![why],
+        });
+    }
+    view.show(format);
+    all_fine(failures)
+}
+
 async fn describe(
     cluster: &mut Cluster,
     groups: Vec<String>,
@@ -330,46 +400,20 @@ async fn describe(
     let mut view = View::new(&OFFSET_COLUMNS);
     let mut failures = Vec::new();
     for group in groups {
-        let found = async {
-            let shown = described(cluster, &group).await?;
-            let position = position(cluster, &group, shown.is_share).await?;
-            Ok((shown, position))
-        };
-        let (shown, position) = match found.await {
+        let (shown, partitions) = match lags(cluster, &group).await {
             Ok(found) => found,
             Err(why) => {
                 failures.push(why);
                 continue;
             }
         };
-        // Of a share group several members may have a partition: one of them is shown.
-        let mut owners = BTreeMap::new();
-        for member in &shown.members {
-            for (topic, indexes) in member.assigned.iter().flatten() {
-                for index in indexes {
-                    owners.insert((topic.clone(), *index), member);
-                }
-            }
-        }
-        let mut partitions: Vec<Partition> =
-            position.keys().chain(owners.keys()).cloned().collect();
-        partitions.sort();
-        partitions.dedup();
-        let ends = list(cluster, &partitions, LATEST, false).await?;
-        let starts = list(cluster, &partitions, EARLIEST, false).await?;
-        for partition in partitions {
-            let (current, end) = (position.get(&partition), ends.get(&partition));
-            // Deleted records cannot be consumed, so they are no lag.
-            let start = starts.get(&partition).copied().unwrap_or(0);
-            let to_end = |(at, end): (&ShareOffset, &i64)| (end - at.start.max(start)).max(0);
-            let told = current.and_then(|current| current.lag);
-            let lag = told.or_else(|| current.zip(end).map(to_end));
-            let owner = owners.get(&partition);
+        for PartitionLag { partition, committed, end, lag, owner } in partitions {
+            let owner = owner.map(|index| &shown.members[index]);
             view.row(vec![
                 json!(group),
                 json!(partition.0),
                 json!(partition.1),
-                json!(current.map(|current| current.start)),
+                json!(committed),
                 json!(end),
                 json!(lag),
                 json!(owner.map(|member| &member.member_id)),

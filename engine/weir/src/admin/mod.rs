@@ -10,8 +10,10 @@ mod connection;
 mod failures;
 mod flags;
 mod group;
+mod lag;
 mod offsets;
 mod profiles;
+mod records;
 mod share_group;
 mod streams_group;
 mod topic;
@@ -26,15 +28,18 @@ use crate::admin::view::Format;
 use clap::{Args, FromArgMatches, Subcommand};
 use client::Cluster;
 use model::text::{Secrets, printable};
-use runtime::{Io, Runtime};
+use runtime::{Io, Runtime, clock, timer};
 use std::io::Write;
 use std::process::ExitCode;
+use std::time::Duration;
 
 #[derive(Subcommand)]
 enum Admin {
+    #[command(flatten)]
+    Records(records::Verb),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
-    Topic(topic::Verb),
+    Topic(TopicVerb),
     /// List, describe and delete groups; show lag; reset and delete offsets
     #[command(subcommand)]
     Group(group::Verb),
@@ -58,6 +63,17 @@ enum Admin {
     Profile(profiles::Verb),
 }
 
+#[derive(Subcommand)]
+enum TopicVerb {
+    #[command(flatten)]
+    Manage(topic::Verb),
+    #[command(flatten)]
+    Records(records::Verb),
+}
+
+/// The default timeout of `weir cluster health`, which probes and scripts call.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(12);
+
 #[derive(Args, Clone, Copy, Debug)]
 struct OutputFlags {
     /// Output format
@@ -73,6 +89,9 @@ pub(crate) fn augment(command: clap::Command) -> clap::Command {
         add(command).about(about).long_about(None::<&'static str>)
     };
     let command = keeping_about(command, Admin::augment_subcommands);
+    let command = ["produce", "consume"].into_iter().fold(command, |command, name| {
+        command.mut_subcommand(name, |verb| keeping_about(verb, Where::augment_args))
+    });
     let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl"];
     names.into_iter().fold(command, |command, name| {
         command.mut_subcommand(name, |verb| {
@@ -84,35 +103,58 @@ pub(crate) fn augment(command: clap::Command) -> clap::Command {
 /// Runs the verb if it is one of these.
 pub(crate) fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
-    if let Admin::Profile(verb) = admin {
-        return Some(profiles::run(verb).map_or_else(|why| failed(&why), |()| ExitCode::SUCCESS));
-    }
-    let (_, below) = matches.subcommand()?;
-    let place = Where::from_arg_matches(below).ok()?;
-    let OutputFlags { format } = OutputFlags::from_arg_matches(below).ok()?;
-    let runtime = match Runtime::new(Io::Epoll) {
-        Ok(runtime) => runtime,
-        Err(error) => return Some(failed(&error.to_string())),
-    };
-    let done = runtime.block_on(async {
-        let (bootstrap, settings) = place.resolve()?;
-        let mut cluster = Cluster::open(&bootstrap, &settings).await?;
-        let cluster = &mut cluster;
-        match admin {
-            Admin::Topic(verb) => topic::run(cluster, verb, format).await,
-            Admin::Group(verb) => group::run(cluster, verb, format).await,
-            Admin::Config(verb) => config::run(cluster, verb, format).await,
-            Admin::Transaction(verb) => transaction::run(cluster, verb, format).await,
-            Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
-            Admin::User(verb) => user::run(cluster, verb, format).await,
-            Admin::Acl(verb) => acl::run(cluster, verb, format).await,
-            Admin::Profile(_) => unreachable!("it needs no cluster"),
+    let done = match admin {
+        Admin::Profile(verb) => profiles::run(verb),
+        admin => {
+            let (_, below) = matches.subcommand()?;
+            let place = Where::from_arg_matches(below).ok()?;
+            let OutputFlags { format } = OutputFlags::from_arg_matches(below).ok()?;
+            Runtime::new(Io::Epoll).map_err(|error| error.to_string()).and_then(|runtime| {
+                let done = runtime.block_on(run_on_cluster(admin, &place, format));
+                done.expect("only a simulated runtime stops")
+            })
         }
-    });
-    Some(match done.expect("only the twin stops") {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => failed(&why),
+    };
+    Some(done.map_or_else(|why| failed(&why), |()| ExitCode::SUCCESS))
+}
+
+async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(), String> {
+    let (bootstrap, mut settings) = place.resolve()?;
+    let admin = match admin {
+        // These run for as long as there are records, so the timeout applies to each request.
+        Admin::Records(verb) | Admin::Topic(TopicVerb::Records(verb)) => {
+            return records::run(verb, &bootstrap, settings).await;
+        }
+        admin => admin,
+    };
+    if matches!(admin, Admin::Cluster(cluster::Verb::Health)) {
+        settings.answer_within = place.timeout().or(Some(HEALTH_TIMEOUT));
+    }
+    let deadline = settings.answer_within.map(|timeout| clock::now() + timeout);
+    let mut cluster = Cluster::open_first(&bootstrap, &settings).await?;
+    let done = timer::before(deadline, dispatch(&mut cluster, admin, format)).await;
+    done.unwrap_or_else(|| {
+        Err(format!(
+            "the command did not finish within {:?} (--timeout); a change that it has requested \
+             may still take effect",
+            settings.timeout()
+        ))
     })
+}
+
+async fn dispatch(cluster: &mut Cluster, admin: Admin, format: Format) -> Result<(), String> {
+    match admin {
+        Admin::Topic(TopicVerb::Manage(verb)) => topic::run(cluster, verb, format).await,
+        Admin::Group(verb) => group::run(cluster, verb, format).await,
+        Admin::Config(verb) => config::run(cluster, verb, format).await,
+        Admin::Transaction(verb) => transaction::run(cluster, verb, format).await,
+        Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
+        Admin::User(verb) => user::run(cluster, verb, format).await,
+        Admin::Acl(verb) => acl::run(cluster, verb, format).await,
+        Admin::Records(_) | Admin::Topic(TopicVerb::Records(_)) | Admin::Profile(_) => {
+            unreachable!("the callers run these commands")
+        }
+    }
 }
 
 fn failed(why: &str) -> ExitCode {

@@ -93,7 +93,9 @@ impl Profiles {
         let names: Vec<&str> = self.entries.keys().map(String::as_str).collect();
         match names.is_empty() {
             true => format!("profile {name} does not exist; create it with `weir profile set`"),
-            false => format!("profile {name} does not exist; the profiles are {}", names.join(", ")),
+            false => {
+                format!("profile {name} does not exist; the profiles are {}", names.join(", "))
+            }
         }
     }
 

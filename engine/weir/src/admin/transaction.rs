@@ -23,8 +23,15 @@ pub(crate) enum Verb {
         /// Show only transactions in this state, such as Ongoing; may be repeated
         #[arg(long)]
         state: Vec<String>,
-        /// Show only transactions that have been running for longer than this time
-        #[arg(long, value_name = "MS", default_value_t = -1)]
+        /// Show only transactions that have been running for longer than this time, in
+        /// milliseconds or with a unit such as 5m
+        #[arg(
+            long,
+            visible_alias = "running-longer-than",
+            value_name = "DURATION",
+            default_value_t = -1,
+            value_parser = super::units::milliseconds
+        )]
         running_longer_than_ms: i64,
     },
     /// Show the state, producer and partitions of transactional ids

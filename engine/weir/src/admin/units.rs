@@ -88,7 +88,10 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
         Some("seconds") => 1_000,
         Some("minutes") => 60_000,
         Some("hours") => 3_600_000,
-        _ if name.ends_with(".size") || name.ends_with(".throttled.rate") || name.contains(".bytes") => {
+        _ if name.ends_with(".size")
+            || name.ends_with(".throttled.rate")
+            || name.contains(".bytes") =>
+        {
             let size = value.strip_suffix("/s").unwrap_or(value).to_ascii_lowercase();
             let bytes = sum_of_terms(&size, &SIZE_UNITS).ok_or_else(|| invalid(SIZE_EXPECTED))?;
             return Ok(bytes.to_string());

@@ -118,10 +118,8 @@ fn plain(value: &Value) -> String {
     }
 }
 
-/// Writes to standard output; one that is closed is no error.
 fn print(text: &str) {
-    let mut out = std::io::stdout();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    crate::output::write(text.as_bytes());
 }
 
 /// Prints one line, with control characters escaped.
@@ -145,7 +143,7 @@ pub(crate) fn print_json_text(json: &str) {
 }
 
 /// Escapes the control characters that JSON allows in strings. The parsed value is unchanged.
-fn printable_json(json: &str) -> String {
+pub(crate) fn printable_json(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for character in json.chars() {
         if character != '\n' && is_unprintable(character) {

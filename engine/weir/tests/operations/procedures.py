@@ -33,16 +33,19 @@ def lose_a_disk(site, data, victim):
 
 
 def getting_started(site):
-    """Also follows the page on consumer lag, whose example continues this one."""
-    if not shutil.which("kcat"):
-        return print("    skipped: the getting-started page needs kcat")
+    """Also follows the pages on consumer lag and the command line, which continue this example."""
     _, consumed, group, topic = follow_in_shell(site, "Getting started")
     assert consumed == "hello\n", consumed
-    assert "billing orders 0 1 1 0 " in " ".join(group.split()), group
+    assert "billing orders Empty 0 0 3 3 0" in " ".join(group.split()), group
     assert "3600000" in topic, topic
     assert produce(site.servers(), "orders", [(0, None, b"unread")] * 500) == []
-    group = follow_in_shell(site, "Find the cause of rising consumer lag")[0]
-    assert "billing orders 0 1 501 500 " in " ".join(group.split()), group
+    lag = " ".join(follow_in_shell(site, "Find the cause of rising consumer lag")[0].split())
+    assert "billing orders Empty 500 500 3 3 0" in lag, lag
+    assert "billing orders 0 1 501 500 " in lag, lag
+    follow_in_shell(site, "Produce records")
+    assert "alice:paid" in follow_in_shell(site, "Consume records")[0]
+    follow_in_shell(site, "JSON records")
+    follow_in_shell(site, "Check cluster health")
 
 
 def tls_and_scram(site):

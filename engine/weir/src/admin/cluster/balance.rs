@@ -2,6 +2,7 @@
 
 use super::known::{all_partitions, quorum, registered, tell};
 use super::{elections, reassign, throttle};
+use crate::admin::units;
 use crate::admin::view::print_line;
 use clap::Args;
 use client::Cluster;
@@ -19,8 +20,8 @@ pub(crate) struct Balance {
     /// Run the reassignment and wait for it; without this flag the command is a dry run
     #[arg(long)]
     execute: bool,
-    /// Limit reassignment traffic from and to each broker to this rate
-    #[arg(long, value_name = "BYTES/S", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Limit reassignment traffic from and to each broker to this rate, such as 50MB
+    #[arg(long, value_name = "BYTES/S", value_parser = units::rate)]
     throttle: Option<u64>,
 }
 

@@ -1,10 +1,12 @@
 //! The data directories of brokers: what is in each, and moves between those of one broker.
 
 use super::known::tell;
+use super::progress::Progress;
 use crate::admin::failures::{all_fine, refused};
 use crate::admin::view::{Format, View, print_line};
 use clap::Args;
 use client::Cluster;
+use runtime::clock;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,8 +17,6 @@ use wire::messages::{
 };
 
 const LOOK: Duration = Duration::from_millis(250);
-/// How far it is is told once in so many looks.
-const LOOKS_TOLD: u32 = 20;
 
 #[derive(Args)]
 pub(crate) struct Move {
@@ -162,7 +162,7 @@ impl Move {
         address: &str,
         chosen: &[(&str, i32)],
     ) -> Result<(), String> {
-        let mut looks = 0_u32;
+        let mut progress = Progress::default();
         loop {
             let dirs = described(cluster, address).await?;
             let to = self.find(&dirs, &self.to)?;
@@ -177,13 +177,15 @@ impl Move {
                     || format!("only {there} of {all} partitions were moved: see the broker's log");
                 return if there == all { Ok(()) } else { Err(failed()) };
             }
-            looks += 1;
-            if looks.is_multiple_of(LOOKS_TOLD) {
-                let bytes: i64 = ours(true).map(|(_, one)| one.partition_size).sum();
-                tell(&format!(
-                    "{there} of {all} partitions have moved; {bytes} bytes of the others are \
-                     copied"
-                ));
+            if progress.is_due(clock::now()) {
+                let sources = dirs.iter().filter(|dir| dir.log_dir != to.log_dir);
+                let sources = sources.flat_map(|dir| held(dir, false)).filter(|(topic, one)| {
+                    chosen.binary_search(&(topic, one.partition_index)).is_ok()
+                });
+                let full: i64 = sources.map(|(_, one)| one.partition_size).sum();
+                let copied: i64 = ours(true).map(|(_, one)| one.partition_size).sum();
+                let details = progress.describe(clock::now(), Some((full - copied).max(0)));
+                tell(&format!("{there} of {all} partitions have moved{details}"));
             }
             runtime::timer::sleep(LOOK).await;
         }

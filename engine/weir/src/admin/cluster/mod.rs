@@ -4,7 +4,10 @@ mod balance;
 mod controllers;
 mod directories;
 mod elections;
+mod health;
 mod known;
+mod probe;
+mod progress;
 mod reassign;
 mod restart;
 mod spread;
@@ -26,6 +29,8 @@ use wire::messages::{
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
+    /// Check the controller, the brokers and all partitions; exits with code 1 if a check fails
+    Health,
     /// Show the cluster id, controllers, feature levels and partition health
     Describe,
     /// List brokers with their leader and replica counts; JSON reports a fenced broker as `away`
@@ -102,7 +107,27 @@ pub(crate) struct Only {
 }
 
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
+    let is_listing = matches!(
+        verb,
+        Verb::Describe
+            | Verb::Brokers
+            | Verb::Controllers
+            | Verb::Partitions { .. }
+            | Verb::Directories
+            | Verb::Reassign(reassign::Verb::Verify { wait: false, .. })
+    );
+    if !is_listing {
+        return dispatch(cluster, verb, format).await;
+    }
+    let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
+    runtime::both(dispatch(cluster, verb, format), probe::warn_if_stale(&address, &settings))
+        .await
+        .0
+}
+
+async fn dispatch(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
+        Verb::Health => health::run(cluster, format).await,
         Verb::Describe => describe(cluster, format).await,
         Verb::Brokers => brokers(cluster, format).await,
         Verb::Controllers => controllers::list(cluster, format).await,

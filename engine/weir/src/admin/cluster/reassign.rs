@@ -3,16 +3,18 @@
 //! Plans are files of the form that Kafka's own tool reads and writes.
 
 use super::known::{TIMEOUT_MS, all_partitions, registered, tell};
+use super::progress::Progress;
 use super::spread::{Brokers, Placed, spread};
 use super::throttle;
 use crate::admin::failures::{all_fine, refused};
 use crate::admin::offsets::Partition;
 use crate::admin::topic::sizes_by_broker;
+use crate::admin::units;
 use crate::admin::view::{Format, View, print_json_text, print_line};
 use clap::{Args, Subcommand};
-use client::Cluster;
+use client::{Cluster, within};
 use model::ErrorCode;
-use runtime::timer;
+use runtime::{clock, timer};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,6 +28,8 @@ use wire::messages::{
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How often brokers are asked again that do not know yet what the controller has done.
 const LOOKS_MAX: usize = 6;
+/// A progress line omits the sizes if the brokers take longer than this to report them.
+const SIZES_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
@@ -51,9 +55,9 @@ pub(crate) enum Verb {
         /// Write a rollback plan to this file; a file with a different plan is never overwritten
         #[arg(long, value_name = "FILE")]
         undo: Option<PathBuf>,
-        /// Limit reassignment traffic from and to each broker to this rate; `verify` removes the
-        /// throttle
-        #[arg(long, value_name = "BYTES/S", value_parser = clap::value_parser!(u64).range(1..))]
+        /// Limit reassignment traffic from and to each broker to this rate, such as 50MB; `verify`
+        /// removes the throttle
+        #[arg(long, value_name = "BYTES/S", value_parser = units::rate)]
         throttle: Option<u64>,
     },
     /// Show reassignments in progress, check a plan, and remove its throttle once it is complete
@@ -355,7 +359,9 @@ fn without(replicas: &[i32], others: &[i32]) -> Vec<i32> {
 }
 
 /// What is on its way: the replicas, those that come, and those that go.
-async fn ongoing(cluster: &mut Cluster) -> Result<BTreeMap<Partition, [Vec<i32>; 3]>, String> {
+pub(super) async fn ongoing(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<Partition, [Vec<i32>; 3]>, String> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
     let told: ListPartitionReassignmentsResponse = cluster.ask_controller(&request).await?;
     if told.error_code != 0 {
@@ -422,18 +428,34 @@ pub(super) async fn end_throttle<'t>(
 
 /// Waits until nothing of a plan is on its way. Other moves may never end, as those to a shadow.
 async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
-    let mut told = usize::MAX;
+    let mut progress = Progress::default();
     loop {
-        let moving = of_plan(&ongoing(cluster).await?, plan).len();
-        if moving == 0 {
+        let all = ongoing(cluster).await?;
+        let moving = of_plan(&all, plan);
+        if moving.is_empty() {
             return Ok(());
         }
-        if moving < told {
-            told = moving;
-            tell(&format!("{told} partitions are being reassigned"));
+        if progress.is_due(clock::now()) {
+            let sizes = within(SIZES_WITHIN, sizes_by_broker(cluster)).await;
+            let left_in = |sizes: &Sizes| {
+                let left = |id: &Partition| bytes_left(sizes, id, &all[id][1]);
+                moving.iter().map(left).sum::<Option<i64>>()
+            };
+            let details = progress.describe(clock::now(), sizes.as_ref().and_then(left_in));
+            tell(&format!("{} partitions are being reassigned{details}", moving.len()));
         }
         timer::sleep(LOOK_EVERY).await;
     }
+}
+
+/// The size of each replica, by broker.
+type Sizes = BTreeMap<i32, BTreeMap<Partition, i64>>;
+
+/// The bytes by which the new replicas are smaller than the largest one, if any size is known.
+fn bytes_left(sizes: &Sizes, id: &Partition, adding: &[i32]) -> Option<i64> {
+    let full = sizes.values().filter_map(|replicas| replicas.get(id)).max()?;
+    let copied = |broker: &i32| sizes.get(broker).and_then(|replicas| replicas.get(id)).copied();
+    Some(adding.iter().map(|broker| full - copied(broker).unwrap_or(0)).sum())
 }
 
 /// Waits until a plan that was begun is carried out, and ends its throttle.

@@ -1,0 +1,31 @@
+//! `weir produce` and `weir consume`.
+//!
+//! In: flags, standard input, records. Out: records, standard output. Never: a silently lost record.
+
+mod consume;
+mod display;
+mod flags;
+mod input;
+mod json;
+mod printer;
+mod produce;
+mod topic_lookup;
+
+use clap::Subcommand;
+use client::Settings;
+
+#[derive(Subcommand)]
+pub(crate) enum Verb {
+    /// Write records to a topic, one for each line of standard input
+    Produce(flags::ProduceFlags),
+    /// Print the records of a topic; without other flags, from its beginning to its current end
+    Consume(flags::ConsumeFlags),
+}
+
+pub(super) async fn run(verb: Verb, bootstrap: &str, settings: Settings) -> Result<(), String> {
+    let named = |client_id: &str| Settings { client_id: client_id.to_owned(), ..settings.clone() };
+    match verb {
+        Verb::Produce(flags) => produce::run(flags, bootstrap, &named("weir-produce")).await,
+        Verb::Consume(flags) => consume::run(flags, bootstrap, &named("weir-consume")).await,
+    }
+}

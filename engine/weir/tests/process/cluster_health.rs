@@ -1,0 +1,110 @@
+//! The client commands while a cluster loses one node and then its quorum.
+
+use crate::common::{Broker, free_port, weir};
+use crate::produce_consume::{Running, numbers, text, until};
+use runtime::fs::TemporaryDir;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+
+/// Three combined nodes and their client addresses. Node N is at index N - 1.
+fn start_three(dir: &TemporaryDir) -> ([Running; 3], [String; 3]) {
+    let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let (brokers, controllers) = (addresses(), addresses());
+    let nodes = [0, 1, 2].map(|index| {
+        let mut command = weir(&[
+            "--process.roles=broker,controller",
+            &format!("--node.id={}", index + 1),
+            &format!("--controller.quorum.bootstrap.servers={}", controllers.join(",")),
+            &format!("--listeners={},CONTROLLER://{}", brokers[index], controllers[index]),
+            &format!("--log.dirs={}/{index}", dir.path().display()),
+            "--weir.shards=1",
+        ]);
+        Running(Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()))
+    });
+    (nodes, brokers)
+}
+
+/// The exit code, and each check as `name=status`.
+fn health(address: &str) -> (Option<i32>, String) {
+    let output = Running::start(address, "cluster health --format json").finish(b"");
+    let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let check = |row: &Value| format!("{}={} ", row["check"], row["status"]).replace('"', "");
+    (output.status.code(), rows.iter().map(check).collect())
+}
+
+#[test]
+fn a_standalone_broker_is_healthy() {
+    let broker = Broker::start(&[]);
+    let (code, checks) = health(&broker.address);
+    assert_eq!((code, checks.matches("=ok").count()), (Some(0), 6), "{checks}");
+    let listing = Running::start(&broker.address, "cluster brokers").finish(b"");
+    assert!(listing.status.success() && listing.stderr.is_empty(), "{listing:?}");
+}
+
+#[test]
+fn records_survive_a_failover_and_health_names_each_fault() {
+    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let (nodes, brokers) = start_three(&dir);
+    let (mut nodes, all) = (nodes.map(Some), brokers.join(","));
+    until("three brokers have registered", || {
+        let create = "topic create t -p 1 -r 3 -c min.insync.replicas=2 --if-not-exists";
+        Running::start(&all, create).finish(b"").status.success()
+    });
+    until("the new cluster is healthy", || brokers.iter().all(|one| health(one).0 == Some(0)));
+    let partitions: Value =
+        serde_json::from_str(&text(&all, "cluster partitions t --format json", "")).unwrap();
+    let leader = partitions[0]["leader"].as_u64().unwrap() as usize - 1;
+
+    let mut producer = Running::start(&brokers[leader], "produce t --timeout 2m");
+    let mut consumer = Running::start(&brokers[leader], "consume t -f -n 200 --timeout 2m");
+    let mut consumed = BufReader::new(consumer.child().stdout.take().unwrap()).lines();
+    producer.child().stdin.as_mut().unwrap().write_all(numbers(0..100).as_bytes()).unwrap();
+    let mut lines: Vec<String> = consumed.by_ref().take(100).map(Result::unwrap).collect();
+    nodes[leader] = None;
+    let produced = producer.finish(numbers(100..200).as_bytes());
+    assert!(produced.status.success(), "{produced:?}");
+    lines.extend(consumed.map(Result::unwrap));
+    assert_eq!(lines.join("\n") + "\n", numbers(0..200));
+
+    let survivor = &brokers[(leader + 1) % 3];
+    let one_down = "controller=ok fenced-brokers=failed unreachable-brokers=ok \
+                    offline-partitions=ok under-min-isr-partitions=ok \
+                    under-replicated-partitions=failed ";
+    until(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
+
+    nodes[(leader + 2) % 3] = None;
+    until("the lost quorum is reported", || {
+        let (code, checks) = health(survivor);
+        code == Some(1) && checks.starts_with("controller=failed")
+    });
+    let listing = Running::start(survivor, "cluster partitions --format json").finish(b"");
+    assert!(String::from_utf8_lossy(&listing.stderr).contains("may be stale"), "{listing:?}");
+    assert!(listing.status.success());
+    assert_eq!(serde_json::from_slice::<Value>(&listing.stdout).unwrap()[0]["topic"], "t");
+}
+
+#[test]
+fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
+    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let (_nodes, brokers) = start_three(&dir);
+    let at = &brokers[0];
+    until("three brokers have registered", || {
+        let create = "topic create all -p 1 -r 3 --if-not-exists";
+        Running::start(at, create).finish(b"").status.success()
+    });
+    text(at, "topic create t -p 1 -r 1", "");
+    text(at, "produce t", &format!("{}\n", "x".repeat(100_000)).repeat(100));
+    let partitions: Value =
+        serde_json::from_str(&text(at, "cluster partitions t --format json", "")).unwrap();
+    let target = partitions[0]["leader"].as_u64().unwrap() % 3 + 1;
+    let plan = dir.path().join("plan.json");
+    let moves = json!({"partitions": [{"topic": "t", "partition": 0, "replicas": [target]}]});
+    std::fs::write(&plan, moves.to_string()).unwrap();
+    text(at, &format!("cluster reassign execute {} --throttle 1KiB", plan.display()), "");
+
+    let mut waiting = Running::start(at, "cluster reassign verify --wait");
+    let lines = BufReader::new(waiting.child().stderr.take().unwrap()).lines();
+    assert!(lines.map(Result::unwrap).take(20).any(|line| line.contains("MB left to copy")));
+    until("a reassignment is no fault", || health(at).0 == Some(0));
+}

@@ -1,0 +1,91 @@
+//! How the client commands select a cluster, time out, and report output that cannot be written.
+
+use crate::common::Broker;
+use runtime::fs::TemporaryDir;
+use std::net::TcpListener;
+use std::process::Command;
+
+/// `weir` with a configuration directory of its own.
+fn weir(home: &TemporaryDir, arguments: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+    command.args(arguments.split_whitespace()).current_dir(home.path());
+    for variable in ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"] {
+        command.env_remove(variable);
+    }
+    command.env("XDG_CONFIG_HOME", home.path());
+    command
+}
+
+/// Checks the exit code, and returns both output streams.
+fn exits(code: i32, command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{command:?}: {said}");
+    said
+}
+
+fn home() -> TemporaryDir {
+    TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap()
+}
+
+#[test]
+fn flags_variables_profiles_and_the_client_file_select_the_cluster_in_order() {
+    let (home, a, b) = (home(), Broker::start(&[]), Broker::start(&[]));
+    let run = |arguments: &str| exits(0, &mut weir(&home, arguments));
+    run(&format!("topic create in-a -b PLAINTEXT://{}", a.address));
+    let file = format!("bootstrap.servers={}\nlinger.ms=5\n", b.address);
+    std::fs::write(home.path().join("b.properties"), file).unwrap();
+    assert!(run("topic create in-b --command-config b.properties").contains("ignoring linger.ms;"));
+    run(&format!("profile set a -b {}", a.address));
+    run("profile set b --command-config b.properties");
+    assert!(run("profile list").contains(&a.address));
+
+    let lists = |arguments: &str, variables: &[(&str, &str)]| {
+        let mut command = weir(&home, arguments);
+        exits(0, command.envs(variables.iter().copied()).current_dir("/"))
+    };
+    let exported = ("WEIR_BOOTSTRAP_SERVER", a.address.as_str());
+    assert!(lists("topic list", &[("WEIR_PROFILE", "b")]).contains("in-b"));
+    assert!(lists("topic list", &[("WEIR_PROFILE", "b"), exported]).contains("in-a"));
+    assert!(lists("topic list --profile b", &[exported]).contains("in-b"));
+    assert!(lists("topic --profile b list", &[exported]).contains("in-b"));
+    assert!(lists(&format!("topic -b {} list --profile b", a.address), &[]).contains("in-a"));
+
+    run("profile delete b");
+    assert!(exits(1, &mut weir(&home, "topic list --profile b")).contains("the profiles are a"));
+    assert!(exits(1, &mut weir(&home, "profile set c -b localhost")).contains("port is missing"));
+    std::fs::write(home.path().join("weir/profiles.json"), "{").unwrap();
+    assert!(exits(1, &mut weir(&home, "profile delete a")).contains("profiles.json is malformed"));
+}
+
+#[test]
+fn a_hanging_broker_times_out_and_does_not_block_the_next_one() {
+    let (home, broker) = (home(), Broker::start(&[]));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let hanging = listener.local_addr().unwrap();
+    for command in ["topic list", "cluster health", "consume t", "produce t"] {
+        let said = exits(1, &mut weir(&home, &format!("{command} -b {hanging} --timeout 200ms")));
+        assert!(said.contains(&format!("cannot reach broker {hanging}: no response")), "{said}");
+    }
+    exits(0, &mut weir(&home, &format!("topic list -b {hanging},{} --timeout 5m", broker.address)));
+}
+
+#[test]
+fn settings_take_units_and_a_full_device_fails_every_command() {
+    let (home, broker) = (home(), Broker::start(&[]));
+    let on_broker = |arguments: &str| weir(&home, &format!("{arguments} -b {}", broker.address));
+    exits(0, &mut on_broker("topic create t --config retention.ms=7d"));
+    exits(0, &mut on_broker("config set topic t retention.bytes=1GiB"));
+    let described = exits(0, &mut on_broker("topic describe t"));
+    assert!(described.contains("retention.bytes=1073741824 retention.ms=604800000"), "{described}");
+    assert!(exits(1, &mut on_broker("config set topic t retention.ms=7x")).contains("such as"));
+    exits(0, &mut on_broker("produce t --whole"));
+    assert_eq!(exits(0, &mut weir(&home, "version")), exits(0, &mut weir(&home, "--version")));
+
+    let local =
+        ["version", "--help", "completion bash", "profile list"].map(|one| weir(&home, one));
+    for mut command in ["topic list", "consume t"].map(on_broker).into_iter().chain(local) {
+        let full = std::fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
+        assert!(exits(1, command.stdout(full)).contains("cannot write to standard output"));
+    }
+}

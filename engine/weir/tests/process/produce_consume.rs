@@ -1,0 +1,264 @@
+//! `weir produce`, `weir consume` and `weir group lag` against a real broker.
+
+use crate::common::{Broker, body};
+use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
+use wire::messages::{
+    EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
+};
+use wire::{ApiKey, produce};
+
+const NO_REBALANCE_DELAY: [&str; 2] = ["--group.initial.rebalance.delay.ms", "0"];
+
+/// A running command with pipes for all three streams. Dropping it kills it.
+pub(crate) struct Running(pub(crate) Option<Child>);
+
+impl Running {
+    pub(crate) fn start(address: &str, arguments: &str) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
+        command.args(arguments.split_whitespace()).args(["-b", address]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        Self(Some(command.spawn().unwrap()))
+    }
+
+    pub(crate) fn child(&mut self) -> &mut Child {
+        self.0.as_mut().unwrap()
+    }
+
+    /// Writes the rest of the input and waits for the exit.
+    pub(crate) fn finish(mut self, input: &[u8]) -> Output {
+        // A command that fails early does not read its input.
+        let _ = self.child().stdin.take().unwrap().write_all(input);
+        self.0.take().unwrap().wait_with_output().unwrap()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(child) = &mut self.0 {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+/// The output of a command that must succeed.
+pub(crate) fn bytes(address: &str, arguments: &str, input: &[u8]) -> Vec<u8> {
+    let output = Running::start(address, arguments).finish(input);
+    assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    output.stdout
+}
+
+pub(crate) fn text(address: &str, arguments: &str, input: &str) -> String {
+    String::from_utf8(bytes(address, arguments, input.as_bytes())).unwrap()
+}
+
+/// The standard error of a command that must exit with code 1.
+fn failure(address: &str, arguments: &str, input: &str) -> String {
+    let output = Running::start(address, arguments).finish(input.as_bytes());
+    assert_eq!(output.status.code(), Some(1), "{arguments}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn rows(address: &str, arguments: &str) -> Vec<Value> {
+    serde_json::from_str(&text(address, &format!("{arguments} --format json"), "")).unwrap()
+}
+
+pub(crate) fn numbers(range: std::ops::Range<u32>) -> String {
+    range.map(|number| format!("{number}\n")).collect()
+}
+
+pub(crate) fn until(what: &str, mut is_true: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !is_true() {
+        assert!(Instant::now() < deadline, "{what}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn every_codec_and_acks_setting_keeps_lines_in_order() {
+    let broker = Broker::start(&[]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1", "");
+    let settings = ["-z gzip", "-z snappy --acks 1", "-z lz4 --acks -1", "-z zstd", "--acks 0"];
+    for (flags, from) in settings.iter().zip((0..).step_by(5000)) {
+        text(at, &format!("topic produce t {flags}"), &numbers(from..from + 5000));
+    }
+    assert_eq!(text(at, "topic consume t --follow -n 25000", ""), numbers(0..25_000));
+    assert_eq!(text(at, "consume t --offset 4999 -n 2", ""), "4999\n5000\n");
+    assert_eq!(text(at, "consume t --offset -1 --print partition,offset", ""), "0\t24999\t24999\n");
+    assert_eq!(text(at, "consume t --offset 99999", ""), "");
+    assert!(failure(at, "consume t -p 1", "").contains("no partition 1"));
+    assert!(failure(at, "consume missing", "").contains("does not exist"));
+
+    let mut head = Running::start(at, "consume t --follow");
+    drop(head.child().stdout.take());
+    let output = head.finish(b"");
+    assert_eq!((output.status.code(), &output.stderr[..]), (Some(0), &b""[..]));
+}
+
+#[test]
+fn json_copies_a_topic_exactly_and_a_pipe_gets_exact_bytes() {
+    let broker = Broker::start(&[]);
+    let at = &broker.address;
+    for topic in ["a", "b"] {
+        text(at, &format!("topic create {topic} -p 3 -c max.message.bytes=2MiB"), "");
+    }
+    let binary: Vec<u8> = (0..=255).cycle().take(1 << 20).collect();
+    bytes(at, "produce a --whole -p 2", &binary);
+    assert!(bytes(at, "consume a --no-newline", b"") == binary);
+    // The Java client's murmur2 of "foobar" is 1,357,151,166 without its sign bit.
+    text(at, "produce a -K : -H h=1", "foobar:\u{1b}[2J:x");
+    assert_eq!(text(at, "consume a -p 0 -K = --print headers", ""), "h=1\tfoobar=\u{1b}[2J:x\n");
+    let timed = [(1000, Value::Null), (3000, json!(""))].map(|(timestamp, value)| {
+        json!({"partition": 1, "timestamp": timestamp, "value": value}).to_string() + "\n"
+    });
+    text(at, "produce a --format json", &timed.concat());
+    assert_eq!(text(at, "consume a -p 1 --from-time 2000 --print offset", ""), "1\t\n");
+    assert_eq!(text(at, "consume a -p 1 --from-time 1h", ""), "");
+
+    let dump = |topic: &str| {
+        let dump = text(at, &format!("topic consume {topic} --format json"), "");
+        let mut lines: Vec<String> = dump.lines().map(|line| line[12..].to_owned()).collect();
+        lines.sort();
+        (dump, lines)
+    };
+    let (original, lines) = dump("a");
+    text(at, "produce b --format json", &original);
+    assert!(lines.len() == 4 && dump("b").1 == lines);
+}
+
+#[test]
+fn failed_records_are_named_and_the_others_are_written() {
+    let broker = Broker::start(&["--auto.create.topics.enable", "false"]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1 -c max.message.bytes=1KiB", "");
+    let input = format!("k:1\nk:{}\nno separator\nk:4\n", "x".repeat(2000));
+    let said = failure(at, "produce t -K :", &input);
+    for part in ["line 2: ", "MESSAGE_TOO_LARGE", "line 3: the key sep", "2 written, 2 rejected"] {
+        assert!(said.contains(part), "{said}");
+    }
+    text(at, "produce t", &numbers(0..2000));
+    assert_eq!(text(at, "consume t", ""), format!("1\n4\n{}", numbers(0..2000)));
+    assert!(failure(at, "produce t -p 1", "a\n").contains("no partition 1"));
+
+    text(at, "topic create compacted -p 1 -c cleanup.policy=compact", "");
+    let said = failure(at, "produce compacted", &numbers(0..1000));
+    assert!(said.contains("lines 1-100: ") && said.contains("0 written"), "{said}");
+}
+
+#[test]
+fn a_typed_line_is_sent_at_once_and_a_lost_broker_names_the_lines() {
+    let mut broker = Broker::start(&[]);
+    let mut producer = Running::start(&broker.address, "produce created --timeout 3s");
+    producer.child().stdin.as_mut().unwrap().write_all(b"first\nsec").unwrap();
+    until("the first line arrives while the input is open", || {
+        Running::start(&broker.address, "consume created").finish(b"").stdout == b"first\n"
+    });
+    broker.child.kill().unwrap();
+    broker.child.wait().unwrap();
+    let output = producer.finish(b"ond\nthird\n");
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(
+        said.contains("not acknowledged: timed out") && said.contains(&broker.address),
+        "{said}"
+    );
+}
+
+#[test]
+fn a_group_resumes_after_what_it_printed_and_lag_counts_only_readable_records() {
+    let broker = Broker::start(&NO_REBALANCE_DELAY);
+    let at = &broker.address;
+    text(at, "produce t", &numbers(0..100));
+    assert_eq!(text(at, "consume t -g g -n 10", ""), numbers(0..10));
+    assert_eq!(text(at, "consume t -g g -n 5", ""), numbers(10..15));
+    assert_eq!(rows(at, "group lag")[0]["lag"], 85);
+    text(at, "topic delete-records t -p 0 -o 90", "");
+    assert_eq!(rows(at, "group lag g")[0]["lag"], 10);
+    assert_eq!(rows(at, "group describe g")[0]["lag"], 10);
+    assert_eq!(text(at, "consume t -g g", ""), numbers(90..100));
+    assert_eq!(rows(at, "group lag g")[0]["lag"], 0);
+    assert!(failure(at, "group lag missing", "").contains("GROUP_ID_NOT_FOUND"));
+}
+
+#[test]
+fn two_members_share_the_partitions_and_commit_on_a_signal() {
+    let broker = Broker::start(&NO_REBALANCE_DELAY);
+    let at = &broker.address;
+    text(at, "topic create t -p 2", "");
+    let members = [(); 2].map(|()| Running::start(at, "consume t -g g --follow"));
+    until("each member has one partition", || {
+        let output = Running::start(at, "group members g --format json").finish(b"");
+        let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let has_one = |row: &Value| row["assignment"].as_array().is_some_and(|all| all.len() == 1);
+        rows.len() == 2 && rows.iter().all(|row| row["state"] == "Stable" && has_one(row))
+    });
+    text(at, "produce t -p 0", "zero\n");
+    text(at, "produce t -p 1", "one\n");
+    let mut members = members;
+    let mut lines = members.each_mut().map(|member| {
+        let mut line = String::new();
+        BufReader::new(member.child().stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        line
+    });
+    lines.sort();
+    assert_eq!(lines, ["one\n", "zero\n"]);
+    for mut member in members {
+        runtime::process::terminate(member.child().id());
+        let output = member.finish(b"");
+        assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+    }
+    let lag = &rows(at, "group lag g")[0];
+    assert_eq!((&lag["state"], &lag["lag"]), (&json!("Empty"), &json!(0)));
+}
+
+#[test]
+fn read_committed_skips_aborted_records_and_stops_at_an_open_transaction() {
+    let broker = Broker::start(&[]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1", "");
+    let mut client = broker.client();
+    for (id, outcome) in [("aborted", Some(false)), ("committed", Some(true)), ("open", None)] {
+        let init = InitProducerIdRequest {
+            transactional_id: Some(id.to_owned()),
+            transaction_timeout_ms: 600_000,
+            ..Default::default()
+        };
+        let mut found = InitProducerIdResponse::default();
+        until("the coordinator assigns a producer id", || {
+            found = client.ask(&init, 5);
+            found.error_code == 0
+        });
+        let (producer_id, producer_epoch) = (found.producer_id, found.producer_epoch);
+        let mut builder = BatchBuilder::default();
+        builder.begin(1000);
+        builder.set_producer(
+            Producer { id: ProducerId(producer_id), epoch: producer_epoch },
+            0,
+            true,
+        );
+        builder.push(1000, None, Some(id.as_bytes()), &[]);
+        let batch = [(0, builder.finish(Compression::None))];
+        let frame = client.frame(ApiKey::Produce, 12, |out| {
+            let topic = TopicRef::Name("t");
+            produce::put_transactional_request(out, 12, id, 30_000, topic, batch.into_iter());
+        });
+        client.send(&frame);
+        let response = client.receive().unwrap();
+        let succeeded = |_, _, error: model::ErrorCode, _| assert_eq!(error.code(), 0);
+        produce::read_response(body(&response, ApiKey::Produce, 12), 12, succeeded).unwrap();
+        if let Some(committed) = outcome {
+            let transactional_id = id.to_owned();
+            let end = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
+            assert_eq!(client.ask::<_, EndTxnResponse>(&end, 5).error_code, 0);
+        }
+    }
+    assert_eq!(text(at, "consume t", ""), "aborted\ncommitted\nopen\n");
+    assert_eq!(text(at, "consume t --read-committed -f -n 1", ""), "committed\n");
+    assert_eq!(text(at, "consume t --read-committed", ""), "committed\n");
+}
