@@ -1,0 +1,97 @@
+//! `/api/cluster` and `/api/broker`.
+
+use super::commands::command;
+use super::fields::{history, merged, partition};
+use super::groups;
+use crate::ui::health::{self, PartitionCounts, Severity};
+use crate::ui::history::Series;
+use crate::ui::http::{Failure, Status};
+use crate::ui::lag::Progress;
+use crate::ui::snapshot::{Broker, Snapshot, total};
+use crate::ui::state::Console;
+use serde_json::{Value, json};
+
+const GROUPS_SHOWN: usize = 5;
+const PARTITIONS_SHOWN: usize = 1000;
+
+pub(super) fn overview(console: &Console) -> Value {
+    let snapshot = console.latest();
+    let problems = match (&*console.error.borrow(), console.snapshot.borrow().is_some()) {
+        (Some(why), _) => vec![(Severity::Critical, format!("The cluster is unreachable: {why}."))],
+        (None, false) => vec![(Severity::Warning, "The cluster has not responded yet.".to_owned())],
+        (None, true) => health::problems(&snapshot),
+    };
+    let worst = problems.iter().map(|(severity, _)| *severity).max();
+    let problems = problems
+        .iter()
+        .map(|(severity, text)| json!({ "severity": severity.name(), "text": text }));
+    let counts = PartitionCounts::of(&snapshot);
+    let unhealthy = (snapshot.partitions())
+        .filter(|(_, _, one)| one.leader.is_none() || one.is_under_replicated())
+        .map(|(topic, index, one)| partition(topic, index, one));
+    let groups = groups::by_lag(&snapshot, |_| true);
+    let behind = (groups.iter())
+        .filter(|group| matches!(group.summary.progress(), Progress::Behind | Progress::Stalled));
+    let brokers = snapshot.brokers.iter().map(|(id, broker)| broker_row(&snapshot, *id, broker));
+    json!({
+        "cluster_id": snapshot.cluster_id,
+        "health": worst.map_or("ok", Severity::name),
+        "problems": problems.collect::<Value>(),
+        "controller": { "id": snapshot.controller.id, "voters": snapshot.controller.voters },
+        "brokers": brokers.collect::<Value>(),
+        "topic_count": snapshot.topics.len(),
+        "partitions": {
+            "total": counts.total,
+            "offline": counts.offline,
+            "under_replicated": counts.under_replicated,
+            "under_min_isr": counts.under_min_isr,
+        },
+        "unhealthy_partitions": unhealthy.take(PARTITIONS_SHOWN).collect::<Value>(),
+        "group_count": groups.len(),
+        "groups_behind": behind.count(),
+        "groups": groups.iter().take(GROUPS_SHOWN).map(|one| groups::row(console, one)).collect::<Value>(),
+        "history": history(console, &Series::Cluster),
+        "commands": (["health", "brokers"].map(|verb| command(console, &["cluster", verb], &[]))),
+    })
+}
+
+pub(super) fn broker(console: &Console, id: i32) -> Result<Value, Failure> {
+    let snapshot = console.latest();
+    let missing = || Failure::new(Status::NotFound, format!("The cluster has no broker {id}."));
+    let broker = snapshot.brokers.get(&id).ok_or_else(missing)?;
+    let commands = [
+        command(console, &["cluster", "directories"], &[]),
+        command(console, &["config", "describe", "broker"], &[&id.to_string()]),
+    ];
+    Ok(merged(broker_row(&snapshot, id, broker), json!({ "commands": commands })))
+}
+
+fn broker_row(snapshot: &Snapshot, id: i32, broker: &Broker) -> Value {
+    let state = match (broker.is_fenced, &broker.error) {
+        (true, _) => "fenced",
+        (false, Some(_)) => "unreachable",
+        (false, None) => "up",
+    };
+    let directories = broker.directories.iter().map(|directory| {
+        json!({
+            "path": directory.path,
+            "online": directory.is_online,
+            "bytes": directory.bytes,
+            "total_bytes": directory.total_bytes,
+            "free_bytes": directory.free_bytes,
+            "low_on_space": directory.is_low_on_space(),
+        })
+    });
+    let partitions = || snapshot.topics.values().flat_map(|topic| topic.partitions.values());
+    json!({
+        "id": id,
+        "address": broker.address,
+        "rack": broker.rack,
+        "state": state,
+        "error": broker.error,
+        "leaders": partitions().filter(|one| one.leader == Some(id)).count(),
+        "replicas": partitions().filter(|one| one.replicas.contains(&id)).count(),
+        "bytes": total(broker.directories.iter().map(|directory| Some(directory.bytes))),
+        "directories": directories.collect::<Value>(),
+    })
+}

@@ -1,0 +1,63 @@
+//! The JSON routes under `/api/`, which provide everything that the page shows.
+//!
+//! In: a request that passed the guard. Out: JSON. Never: an offset as a JSON number, because
+//! JavaScript would round it.
+
+mod cluster;
+mod commands;
+mod fields;
+mod groups;
+mod records;
+mod settings;
+mod topics;
+
+use super::http::{Failure, Request, Response, Status};
+use super::state::Console;
+use serde_json::{Value, json};
+
+pub(super) async fn respond(console: &Console, request: &Request) -> Response {
+    let result = match request.path.as_str() {
+        "/api/export" => return records::export(console, request).await.unwrap_or_else(Into::into),
+        "/api/records" => records::page(console, request).await,
+        "/api/settings" => settings::describe(console, request).await,
+        _ => from_sample(console, request),
+    };
+    let (status, mut body) = match result {
+        Ok(body) => (Status::Ok, body),
+        Err(failure) => (failure.status, json!({ "error": failure.message })),
+    };
+    body["status"] = connection_status(console);
+    Response::json(status, &body)
+}
+
+/// The routes that send no request to the cluster.
+fn from_sample(console: &Console, request: &Request) -> Result<Value, Failure> {
+    let name = || request.allow_only(&["name"]).and_then(|()| request.required("name"));
+    let id = || request.allow_only(&["id"]).and_then(|()| request.number("id"));
+    match request.path.as_str() {
+        "/api/cluster" => request.allow_only(&[]).map(|()| cluster::overview(console)),
+        "/api/broker" => cluster::broker(console, id()?),
+        "/api/topics" => request.allow_only(&[]).map(|()| topics::list(console)),
+        "/api/topic" => topics::describe(console, name()?),
+        "/api/groups" => request.allow_only(&[]).map(|()| groups::list(console)),
+        "/api/group" => groups::describe(console, name()?),
+        _ => Err(Failure::new(Status::NotFound, "The console has no such path.")),
+    }
+}
+
+fn connection_status(console: &Console) -> Value {
+    let sampled_at_ms = console.snapshot.borrow().as_ref().map(|snapshot| snapshot.time_ms);
+    let error = console.error.borrow().clone();
+    let state = match (&error, sampled_at_ms) {
+        (Some(_), _) => "unreachable",
+        (None, Some(_)) => "connected",
+        (None, None) => "connecting",
+    };
+    json!({
+        "state": state,
+        "error": error,
+        "bootstrap_server": console.bootstrap,
+        "sampled_at_ms": sampled_at_ms,
+        "interval_ms": console.interval.as_millis() as u64,
+    })
+}

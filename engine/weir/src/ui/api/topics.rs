@@ -1,0 +1,85 @@
+//! `/api/topics` and `/api/topic`.
+
+use super::commands::command;
+use super::fields::{history, merged, partition, rounded, trend};
+use super::groups;
+use crate::ui::history::Series;
+use crate::ui::http::{Failure, Status};
+use crate::ui::snapshot::{Snapshot, Topic, total};
+use crate::ui::state::Console;
+use model::text::printable;
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The lag of each group in each topic, by topic and then by group.
+type Readers<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Option<i64>>>;
+
+pub(super) fn list(console: &Console) -> Value {
+    let snapshot = console.latest();
+    let readers = readers(&snapshot);
+    let topics = snapshot.topics.iter().map(|(name, topic)| row(console, name, topic, &readers));
+    json!({
+        "topics": topics.collect::<Value>(),
+        "commands": [
+            command(console, &["topic", "list"], &[]),
+            command(console, &["group", "lag"], &[]),
+        ],
+    })
+}
+
+pub(super) fn find<'a>(snapshot: &'a Snapshot, name: &str) -> Result<&'a Topic, Failure> {
+    snapshot.topics.get(name).ok_or_else(|| {
+        let why = format!("The topic {} does not exist, or an ACL hides it.", printable(name));
+        Failure::new(Status::NotFound, why)
+    })
+}
+
+pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> {
+    let snapshot = console.latest();
+    let topic = find(&snapshot, name)?;
+    let partitions = topic.partitions.iter().map(|(index, one)| partition(name, *index, one));
+    let groups = groups::by_lag(&snapshot, |group| group.partitions.keys().any(|id| id.0 == name));
+    let details = json!({
+        "partitions": partitions.collect::<Value>(),
+        "group_summaries": groups.iter().map(|group| groups::row(console, group)).collect::<Value>(),
+        "history": history(console, &Series::Topic(name.to_owned())),
+        "commands": [
+            command(console, &["topic", "describe"], &[name]),
+            command(console, &["config", "describe", "topic"], &[name]),
+        ],
+    });
+    Ok(merged(row(console, name, topic, &readers(&snapshot)), details))
+}
+
+fn readers(snapshot: &Snapshot) -> Readers<'_> {
+    let mut readers = Readers::new();
+    for (name, group) in &snapshot.groups {
+        for ((topic, _), position) in &group.partitions {
+            let lag = readers.entry(topic).or_default().entry(name).or_default();
+            *lag = total([*lag, position.lag].into_iter());
+        }
+    }
+    readers
+}
+
+fn row(console: &Console, name: &str, topic: &Topic, readers: &Readers<'_>) -> Value {
+    let partitions = || topic.partitions.values();
+    let mut groups: Vec<_> = readers.get(name).into_iter().flatten().collect();
+    groups.sort_by_key(|(_, lag)| Reverse(**lag));
+    let groups = groups.into_iter().map(|(name, lag)| json!({ "name": name, "lag": lag }));
+    json!({
+        "name": name,
+        "internal": topic.is_internal,
+        "error": topic.error,
+        "partition_count": topic.partitions.len(),
+        "replication_factor": partitions().map(|one| one.replicas.len()).min(),
+        "offline_partitions": partitions().filter(|one| one.leader.is_none()).count(),
+        "under_replicated_partitions": partitions().filter(|one| one.is_under_replicated()).count(),
+        "records": total(partitions().map(|one| Some((one.end? - one.start?).max(0)))),
+        "bytes": total(partitions().map(|one| one.bytes)),
+        "records_in_per_second": rounded(topic.rate()),
+        "rate_trend": trend(console, &Series::Topic(name.to_owned()), |point| rounded(point.rate_in)),
+        "groups": groups.collect::<Value>(),
+    })
+}

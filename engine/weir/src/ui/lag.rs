@@ -1,0 +1,264 @@
+//! Sums up the lag of a group and explains it in one sentence.
+
+use super::snapshot::{Group, Snapshot, total};
+
+/// Consumers commit every 5 s by default, so a healthy group lags by up to about this time.
+const KEEPING_UP_SECONDS: f64 = 15.0;
+/// A partition with this share of the lag is named, if the group has at least three.
+const HOT_SHARE: f64 = 0.8;
+/// Rates that differ by less than this factor give no forecast.
+const CATCH_UP_FACTOR: f64 = 1.1;
+
+/// The facts about a group from which its progress and the explanation follow.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Summary {
+    pub(super) lag: Option<i64>,
+    pub(super) lag_seconds: Option<f64>,
+    pub(super) rate_in: Option<f64>,
+    pub(super) rate_out: Option<f64>,
+    pub(super) members: Option<usize>,
+    pub(super) partitions: usize,
+    pub(super) unassigned: usize,
+    /// Partitions whose leader did not report an end offset.
+    unavailable: usize,
+    /// The name and the lag of the partition with the most lag.
+    most_lag: Option<(String, i64)>,
+    is_rebalancing: bool,
+    has_error: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    Current,
+    KeepingUp,
+    Behind,
+    Stalled,
+    Unknown,
+}
+
+impl Progress {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::KeepingUp => "keeping_up",
+            Self::Behind => "behind",
+            Self::Stalled => "stalled",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl Summary {
+    pub(super) fn of(snapshot: &Snapshot, group: &Group) -> Self {
+        let positions = || group.partitions.values();
+        let logs = || group.partitions.keys().filter_map(|id| snapshot.partition(id));
+        let most_lag = group.partitions.iter().max_by_key(|(_, position)| position.lag);
+        Self {
+            lag: total(positions().map(|position| position.lag)),
+            lag_seconds: positions().filter_map(|position| position.lag_seconds).reduce(f64::max),
+            rate_in: total(logs().map(|log| log.rate)),
+            rate_out: total(positions().map(|position| position.rate)),
+            members: group.members.as_ref().map(Vec::len),
+            partitions: group.partitions.len(),
+            unassigned: positions().filter(|one| one.consumers.as_deref() == Some(&[])).count(),
+            unavailable: logs().filter(|log| log.end.is_none()).count(),
+            most_lag: most_lag
+                .and_then(|((topic, index), one)| Some((format!("{topic}-{index}"), one.lag?))),
+            is_rebalancing: [
+                "PreparingRebalance",
+                "CompletingRebalance",
+                "Assigning",
+                "Reconciling",
+            ]
+            .contains(&group.state.as_str()),
+            has_error: group.error.is_some(),
+        }
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let is_recent = self.lag_seconds.is_some_and(|seconds| seconds < KEEPING_UP_SECONDS);
+        match self.lag {
+            None => Progress::Unknown,
+            Some(0) if self.unavailable > 0 => Progress::Unknown,
+            Some(0) => Progress::Current,
+            Some(_) if is_recent && !self.is_abandoned() => Progress::KeepingUp,
+            Some(_) if self.rate_out == Some(0.0) => Progress::Stalled,
+            Some(_) => Progress::Behind,
+        }
+    }
+
+    /// A consumer that assigns partitions itself commits without being a member.
+    fn is_abandoned(&self) -> bool {
+        self.members == Some(0) && self.rate_out.is_none_or(|rate| rate == 0.0)
+    }
+
+    /// The state of the group, then its rates, then each likely cause.
+    pub(super) fn explain(&self, name: &str) -> String {
+        let progress = self.progress();
+        let state = match (progress, self.lag_seconds) {
+            (Progress::Unknown, _) if self.unavailable > 0 || self.has_error => {
+                "has an unknown lag".to_owned()
+            }
+            (Progress::Unknown, _) => "has no committed offsets".to_owned(),
+            (Progress::Current, _) => "is up to date".to_owned(),
+            (Progress::KeepingUp, _) => "is keeping up".to_owned(),
+            (_, Some(seconds)) if seconds >= 1.0 => format!("is {} behind", duration(seconds)),
+            _ if self.lag == Some(1) => "is 1 record behind".to_owned(),
+            _ => format!("is {} records behind", grouped(self.lag.unwrap_or(0))),
+        };
+        let mut details = Vec::new();
+        details.extend(self.rate_in.map(|value| format!("{} in", rate(value))));
+        details.extend(self.rate_out.map(|value| format!("{} out", rate(value))));
+        details.extend(self.membership());
+        if self.unavailable > 0 {
+            details.push(self.of_partitions(self.unavailable, "is unavailable", "are unavailable"));
+        }
+        if matches!(progress, Progress::Behind | Progress::Stalled) {
+            details.extend(self.hot_partition().or_else(|| self.forecast()));
+        }
+        match details.is_empty() {
+            true => format!("{name} {state}"),
+            false => format!("{name} {state}: {}", details.join(", ")),
+        }
+    }
+
+    fn membership(&self) -> Option<String> {
+        if self.is_rebalancing {
+            return Some("the group is rebalancing".to_owned());
+        }
+        if self.members == Some(0) {
+            return self.is_abandoned().then(|| "the group has no members".to_owned());
+        }
+        (self.unassigned > 0)
+            .then(|| self.of_partitions(self.unassigned, "has no consumer", "have no consumer"))
+    }
+
+    fn of_partitions(&self, count: usize, singular: &str, plural: &str) -> String {
+        let predicate = if count == 1 { singular } else { plural };
+        match self.partitions {
+            1 => format!("its partition {predicate}"),
+            all => format!("{count} of {all} partitions {predicate}"),
+        }
+    }
+
+    fn hot_partition(&self) -> Option<String> {
+        let (name, lag) = self.most_lag.as_ref()?;
+        let share = *lag as f64 / self.lag? as f64;
+        (self.partitions >= 3 && share >= HOT_SHARE)
+            .then(|| format!("{name} has {:.0}% of the lag", (share * 100.0).floor()))
+    }
+
+    /// A partition without a consumer never catches up, whatever the rates of the others are.
+    fn forecast(&self) -> Option<String> {
+        let (rate_in, rate_out, lag) = (self.rate_in?, self.rate_out?, self.lag? as f64);
+        let is_covered = self.unavailable == 0 && (self.unassigned == 0 || self.members == Some(0));
+        (is_covered && rate_out > rate_in * CATCH_UP_FACTOR).then(|| {
+            format!("it catches up in about {}", duration((lag / (rate_out - rate_in)).max(1.0)))
+        })
+    }
+}
+
+fn duration(seconds: f64) -> String {
+    match seconds {
+        ..90.0 => format!("{:.0} s", seconds.round()),
+        ..5400.0 => format!("{:.0} min", (seconds / 60.0).round()),
+        ..172_800.0 => format!("{:.0} h", (seconds / 3600.0).round()),
+        _ => format!("{} days", grouped((seconds / 86_400.0).round() as i64)),
+    }
+}
+
+fn rate(per_second: f64) -> String {
+    match per_second > 0.0 && per_second < 10.0 {
+        true => format!("{per_second:.1}/s"),
+        false => format!("{}/s", grouped(per_second.round() as i64)),
+    }
+}
+
+fn grouped(number: i64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn explained(change: impl FnOnce(&mut Summary)) -> (Progress, String) {
+        let mut summary = Summary {
+            lag: Some(360_000),
+            lag_seconds: Some(125.0),
+            rate_in: Some(12_000.2),
+            rate_out: Some(9000.0),
+            members: Some(3),
+            partitions: 12,
+            ..Summary::default()
+        };
+        change(&mut summary);
+        (summary.progress(), summary.explain("billing"))
+    }
+
+    #[test]
+    fn lag_is_explained_by_rates_and_its_likely_cause() {
+        let cause = |change: fn(&mut Summary)| {
+            let (progress, sentence) = explained(change);
+            assert_eq!(progress, Progress::Behind);
+            let start = "billing is 2 min behind: 12,000/s in, 9,000/s out";
+            sentence.strip_prefix(start).expect(&sentence).to_owned()
+        };
+        assert_eq!(cause(|_| ()), "");
+        assert_eq!(cause(|s| s.unassigned = 3), ", 3 of 12 partitions have no consumer");
+        assert_eq!(cause(|s| s.unavailable = 1), ", 1 of 12 partitions is unavailable");
+        let rebalancing = cause(|s| (s.is_rebalancing, s.unassigned) = (true, 12));
+        assert_eq!(rebalancing, ", the group is rebalancing");
+        let hot = cause(|s| s.most_lag = Some(("orders-3".to_owned(), 359_999)));
+        assert_eq!(hot, ", orders-3 has 99% of the lag");
+        // The offsets advance, so the consumers assign their partitions themselves.
+        assert_eq!(cause(|s| (s.members, s.unassigned) = (Some(0), 12)), "");
+    }
+
+    #[test]
+    fn only_a_group_that_reads_every_partition_gets_a_forecast() {
+        let (_, sentence) = explained(|s| s.rate_out = Some(14_000.0));
+        assert!(sentence.ends_with("14,000/s out, it catches up in about 3 min"), "{sentence}");
+        let (_, sentence) = explained(|s| (s.rate_out, s.unassigned) = (Some(14_000.0), 1));
+        assert!(sentence.ends_with("1 of 12 partitions has no consumer"), "{sentence}");
+    }
+
+    #[test]
+    fn each_kind_of_progress_has_its_sentence() {
+        let check = |change: fn(&mut Summary), progress, sentence: &str| {
+            assert_eq!(explained(change), (progress, format!("billing {sentence}")));
+        };
+        let rates = "12,000/s in, 9,000/s out";
+        check(|s| s.lag = Some(0), Progress::Current, &format!("is up to date: {rates}"));
+        check(
+            |s| s.lag_seconds = Some(4.0),
+            Progress::KeepingUp,
+            &format!("is keeping up: {rates}"),
+        );
+        check(
+            |s| (s.rate_in, s.rate_out, s.members) = (Some(0.25), Some(0.0), Some(0)),
+            Progress::Stalled,
+            "is 2 min behind: 0.2/s in, 0/s out, the group has no members",
+        );
+        check(
+            |s| (s.lag_seconds, s.rate_in, s.rate_out) = (None, None, None),
+            Progress::Behind,
+            "is 360,000 records behind",
+        );
+        check(|s| *s = Summary::default(), Progress::Unknown, "has no committed offsets");
+        check(
+            |s| (s.lag, s.unavailable) = (Some(0), 2),
+            Progress::Unknown,
+            &format!("has an unknown lag: {rates}, 2 of 12 partitions are unavailable"),
+        );
+    }
+
+    #[test]
+    fn durations_use_one_unit() {
+        let shown = [59.6, 90.0, 5400.0, 172_800.0, 1e8].map(duration);
+        assert_eq!(shown, ["60 s", "2 min", "2 h", "2 days", "1,157 days"]);
+    }
+}

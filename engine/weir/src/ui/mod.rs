@@ -1,0 +1,104 @@
+//! `weir ui`: a read-only web console, served on loopback by a client of any Kafka cluster.
+//!
+//! In: flags and HTTP requests. Out: the embedded page and JSON. Never: a request that changes the
+//! cluster, or a listener that another machine can reach.
+
+mod api;
+mod assets;
+mod guard;
+mod health;
+mod history;
+mod http;
+mod lag;
+mod sampling;
+mod scan;
+mod server;
+mod snapshot;
+mod state;
+
+use self::state::Console;
+use crate::admin::{self, Where};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use runtime::process::StopSignals;
+use runtime::socket::Listener;
+use runtime::{Io, Runtime};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Shorter than the timeout of the other commands, because a hung broker delays every sample.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Args)]
+struct Options {
+    /// Loopback address to serve the console on; port 0 selects a free port
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9480", value_parser = guard::listen_address)]
+    listen: SocketAddr,
+    /// Time between two samples of the cluster, from 100ms to 1h
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = interval)]
+    interval: Duration,
+    #[command(flatten)]
+    cluster: Where,
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = admin::units::timeout(text)?;
+    let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
+    is_allowed.then_some(interval).ok_or_else(|| "the interval must be from 100ms to 1h".to_owned())
+}
+
+/// The definition of `weir ui`.
+pub(crate) fn command() -> Command {
+    Options::augment_args(Command::new("ui"))
+        .about("Serve a read-only web console for a cluster on this machine's loopback address")
+        .long_about(None::<&'static str>)
+        .mut_arg("timeout", |timeout| {
+            timeout.help("Report a broker as unreachable after this time (default: 5s)")
+        })
+}
+
+/// Serves the console until SIGINT or SIGTERM.
+pub(crate) fn run(matches: &ArgMatches) -> ExitCode {
+    serve(matches).map_or_else(|why| admin::failed(&why), |()| ExitCode::SUCCESS)
+}
+
+fn serve(matches: &ArgMatches) -> Result<(), String> {
+    let options = Options::from_arg_matches(matches).map_err(|error| error.to_string())?;
+    let (bootstrap, mut settings) = options.cluster.resolve()?;
+    settings.client_id = "weir-ui".to_owned();
+    settings.answer_within.get_or_insert(DEFAULT_TIMEOUT);
+    let flags = connection_flags(matches, &bootstrap);
+    let console = Rc::new(Console::new(bootstrap, settings, options.interval, flags));
+    let _ = runtime::process::raise_open_files();
+    let signals = StopSignals::listen().map_err(|error| error.to_string())?;
+    let runtime = Runtime::new(Io::Epoll).map_err(|error| error.to_string())?;
+    let served = runtime.block_on(async {
+        let cannot_listen = |error| {
+            format!("cannot listen on {}: {error}; choose an address with --listen", options.listen)
+        };
+        let listener = Listener::bind(options.listen, false).map_err(cannot_listen)?;
+        let address = listener.local_address().map_err(cannot_listen)?;
+        let _ = writeln!(std::io::stdout(), "The console is at http://{address}/");
+        runtime::spawn(sampling::run(Rc::clone(&console)));
+        runtime::spawn(server::run(console, listener));
+        signals.wait().await;
+        Ok(())
+    });
+    served.expect("only the simulated runtime stops")
+}
+
+/// The flags with which another `weir` command reaches the same cluster.
+fn connection_flags(matches: &ArgMatches, bootstrap: &str) -> Vec<String> {
+    let mut flags = vec!["-b".to_owned(), model::text::redacted(bootstrap)];
+    for (id, flag) in [("profile", "--profile"), ("command_config", "--command-config")] {
+        let value = matches.get_raw(id).and_then(|mut values| values.next());
+        let is_given = matches.value_source(id) == Some(ValueSource::CommandLine);
+        if let Some(value) = value.filter(|_| is_given) {
+            flags.extend([flag.to_owned(), value.to_string_lossy().into_owned()]);
+        }
+    }
+    flags
+}

@@ -1,0 +1,113 @@
+// Chooses the view from the address, polls its data, and reports the state of the connection.
+
+import { get, SERVER_DOWN } from "./api.js";
+import { broker, cluster } from "./cluster.js";
+import { h, printable, update } from "./dom.js";
+import { clock } from "./format.js";
+import { group, groups } from "./groups.js";
+import { records, startRecords } from "./records.js";
+import { topic, topics } from "./topics.js";
+import { address, commands, notice } from "./widgets.js";
+
+const POLL_MS = 2000;
+const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"]];
+const ROUTES = new Map([
+  ["", { tab: "Cluster", view: cluster, api: () => "/api/cluster" }],
+  ["broker", { tab: "Cluster", view: broker, api: ({ id }) => address("/api/broker", { id }), settings: ({ id }) => ({ broker: id }) }],
+  ["topics", { tab: "Topics", view: topics, api: () => "/api/topics" }],
+  ["topic", { tab: "Topics", view: topic, api: ({ name }) => address("/api/topic", { name }), settings: ({ name }) => ({ topic: name }) }],
+  ["groups", { tab: "Groups", view: groups, api: () => "/api/groups" }],
+  ["group", { tab: "Groups", view: group, api: ({ name }) => address("/api/group", { name }) }],
+  ["records", { tab: "Records", view: records, api: () => "/api/topics", start: startRecords }],
+]);
+
+const element = (id) => document.getElementById(id);
+let current = null;
+
+/** One visit of an address. It holds the data and what the user has chosen, until the next visit. */
+class Page {
+  state = {};
+  openedAt = Date.now();
+
+  constructor(hash) {
+    const [, path, query] = hash.match(/^#?\/?([^?]*)\??(.*)$/s);
+    this.route = ROUTES.get(path) ?? ROUTES.get("");
+    this.query = Object.fromEntries(new URLSearchParams(query));
+  }
+
+  isCurrent() {
+    return this === current;
+  }
+
+  open(hash) {
+    if (hash === location.hash) visit();
+    else location.hash = hash;
+  }
+
+  set(name, value) {
+    this.state[name] = value;
+    this.draw();
+  }
+
+  async poll() {
+    while (this.isCurrent()) {
+      if (!document.hidden || !this.data) {
+        const data = await get(this.route.api(this.query));
+        this.isServerDown = data.error === SERVER_DOWN;
+        if (!this.isServerDown) this.data = data;
+        this.draw();
+        this.loadDetails();
+      }
+      const isWaiting = this.data?.status?.state === "connecting";
+      await new Promise((resolve) => setTimeout(resolve, isWaiting ? POLL_MS / 10 : POLL_MS));
+    }
+  }
+
+  /** Loads what is not polled: once, and again after the cluster was unreachable. */
+  async loadDetails() {
+    const wasReady = this.isReady;
+    this.isReady = Boolean(this.data?.commands) && this.data.status.state === "connected";
+    if (wasReady || !this.isReady) return;
+    this.route.start?.(this);
+    if (this.route.settings) this.settings = await get(address("/api/settings", this.route.settings(this.query)));
+    this.draw();
+  }
+
+  banner(status) {
+    if (this.isServerDown) return notice("critical", SERVER_DOWN);
+    if (status?.state !== "unreachable") return null;
+    const age = status.sampled_at_ms ? ` The data below is from ${clock(status.sampled_at_ms)}.` : "";
+    return notice("critical", "The cluster is unreachable", h("p", {}, status.error), h("p", { class: "muted" }, `The console keeps trying.${age}`));
+  }
+
+  content(data) {
+    if (data.status?.state === "connecting") return [h("p", { class: "empty" }, "Connecting to the cluster…")];
+    if (data.status && !data.status.sampled_at_ms) return [];
+    if (!data.commands) return [notice("warning", data.error)];
+    const view = this.route.view(this, data, this.settings);
+    return [view, !this.route.start && commands(this, data.commands, this.route.api(this.query))];
+  }
+
+  draw() {
+    if (!this.isCurrent()) return;
+    const status = this.data?.status;
+    const banner = this.banner(status);
+    const tone = banner ? "critical" : status?.state === "connected" ? "ok" : "neutral";
+    update(element("banner"), [banner]);
+    update(element("status"), [h("span", {}, h("i", { class: `dot ${tone}` }), status?.bootstrap_server, " · read-only")]);
+    element("view").classList.toggle("stale", Boolean(banner));
+    if (this.data) update(element("view"), this.content(this.data));
+  }
+}
+
+function visit() {
+  current = new Page(location.hash);
+  const { route, query } = current;
+  document.title = `${printable(query.name ?? query.topic ?? route.tab)} · Weir`;
+  update(element("nav"), TABS.map(([label, href]) => h("a", { href, "aria-current": label === route.tab && "page" }, label)));
+  element("view").replaceChildren();
+  current.poll();
+}
+
+addEventListener("hashchange", visit);
+visit();

@@ -1,0 +1,84 @@
+// The parts that views share: links, cards, tiles, tables and the list of commands.
+
+import { h } from "./dom.js";
+import { count } from "./format.js";
+
+const ROWS_AT_ONCE = 100;
+
+/** A path with the parameters that have a value. */
+export function address(path, parameters = {}) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value != null));
+  return query.size ? `${path}?${query}` : path;
+}
+
+export const link = (view, name) => h("a", { href: address(`#/${view}`, { name }) }, name || "(empty name)");
+export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, text);
+export const muted = (...text) => h("span", { class: "muted" }, text);
+export const joined = (items) => items.flatMap((item, index) => (index ? [", ", item] : [item]));
+
+export const heading = (title, subtitle, ...tools) =>
+  h("div", { class: "heading" }, h("div", {}, h("h1", {}, title), subtitle && h("p", { class: "muted" }, subtitle)), tools);
+
+export const notice = (tone, title, ...body) => h("div", { class: `notice ${tone}` }, h("strong", {}, title), body);
+
+export const card = (title, aside, ...body) =>
+  h("section", { class: "card" }, title && h("div", { class: "title" }, h("h2", {}, title), aside), body);
+
+/** Each item is [label, value, note, tone]. */
+export const tiles = (...items) =>
+  h("div", { class: "tiles" }, items.map(([label, value, note, tone]) =>
+    h("div", { class: "tile" }, h("span", {}, label), h("b", { class: tone }, value), note && h("span", {}, note))));
+
+export const meter = (share, tone) =>
+  h("svg", { class: `meter ${tone}`, "aria-hidden": "true" }, h("rect", { width: `${100 * share || 0}%`, height: "100%" }));
+
+export const checkbox = (page, name, label) =>
+  h("label", { class: "check" },
+    h("input", { type: "checkbox", checked: Boolean(page.state[name]), onchange: (event) => page.set(name, event.target.checked) }),
+    label);
+
+export const filterBox = (page, label) =>
+  h("input", { type: "search", placeholder: label, "aria-label": label, oninput: (event) => page.set("filter", event.target.value) });
+
+export const matchesFilter = (page, name) => name.toLowerCase().includes((page.state.filter ?? "").toLowerCase());
+
+function sorted(rows, key, descending) {
+  const compare = (a, b) => (typeof a === "string" ? a.localeCompare(b, "en", { numeric: true }) : (a ?? -1) - (b ?? -1));
+  return rows.toSorted((a, b) => compare(key(a), key(b)) * (descending ? -1 : 1));
+}
+
+/**
+ * A table whose order and length the page remembers under `id`. A column is [title, classes, cell,
+ * sort key]. The class `wide` hides a column on a narrow screen.
+ */
+export function table(page, id, rows, emptyText, columns) {
+  if (!rows.length) return h("p", { class: "empty" }, emptyText);
+  const { by, descending, shown = ROWS_AT_ONCE } = page.state[id] ?? {};
+  const head = columns.map(([title, classes, , key], index) => {
+    const next = { by: index, shown, descending: by === index ? !descending : classes.includes("number") };
+    return h("th", { class: classes, "aria-sort": by === index && (descending ? "descending" : "ascending") },
+      key ? h("button", { onclick: () => page.set(id, next) }, title) : title);
+  });
+  const body = (by == null ? rows : sorted(rows, columns[by][3], descending)).slice(0, shown)
+    .map((row) => h("tr", {}, columns.map(([, classes, cell]) => h("td", { class: classes }, cell(row)))));
+  const showMore = () => page.set(id, { by, descending, shown: shown * 2 });
+  return [
+    h("div", { class: "scroll" }, h("table", { id }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body))),
+    rows.length > shown &&
+      h("div", { class: "more" }, h("button", { onclick: showMore }, `Show more (${count(shown)} of ${count(rows.length)})`)),
+  ];
+}
+
+/** A sortable column of one numeric field. */
+export const numeric = (title, field, format, classes = "") =>
+  [title, `number ${classes}`, (row) => format(row[field]), (row) => (row[field] == null ? null : Number(row[field]))];
+
+/** The commands that show the same data, and the link to it as JSON. */
+export function commands(page, lines, json) {
+  const copy = (line) => () => navigator.clipboard.writeText(line).then(() => page.set("copied", line));
+  return h("div", { class: "commands" },
+    h("p", {}, "The same from the command line, or ", h("a", { href: json }, "as JSON"), ":"),
+    lines.map((line) => h("div", { class: "command" },
+      h("code", {}, line),
+      h("button", { class: "small", onclick: copy(line) }, page.state.copied === line ? "Copied" : "Copy"))));
+}

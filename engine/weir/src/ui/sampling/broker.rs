@@ -1,0 +1,136 @@
+//! One broker's part of a sample: its groups, the offsets of its leaders, and its disks.
+
+use super::groups;
+use super::link::Link;
+use crate::ui::snapshot::{Directory, Group, Partition, Snapshot};
+use model::ErrorCode;
+use std::collections::BTreeMap;
+use wire::messages::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, ListGroupsRequest,
+    ListGroupsResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
+};
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+
+/// The responses of one broker. After a failure the broker gets no more requests in this sample.
+pub(super) struct Probe {
+    id: i32,
+    pub(super) link: Link,
+    error: Option<String>,
+    warning: Option<String>,
+    groups: BTreeMap<String, Group>,
+    ends: ListOffsetsResponse,
+    starts: ListOffsetsResponse,
+    directories: Vec<DescribeLogDirsResult>,
+}
+
+impl Probe {
+    pub(super) fn new(id: i32, link: Link) -> Self {
+        Self {
+            id,
+            link,
+            error: None,
+            warning: None,
+            groups: BTreeMap::new(),
+            ends: ListOffsetsResponse::default(),
+            starts: ListOffsetsResponse::default(),
+            directories: Vec::new(),
+        }
+    }
+
+    pub(super) async fn read_groups(&mut self) {
+        self.error = self.try_read_groups().await.err();
+    }
+
+    async fn try_read_groups(&mut self) -> Result<(), String> {
+        let listed: ListGroupsResponse = self.link.request(&ListGroupsRequest::default()).await?;
+        if listed.error_code != 0 {
+            let error = ErrorCode::from_code(listed.error_code).name();
+            self.warning = Some(format!("Broker {} did not list its groups: {error}.", self.id));
+        }
+        self.groups = groups::describe(&mut self.link, self.id, listed.groups).await?;
+        Ok(())
+    }
+
+    pub(super) async fn read_logs(&mut self, snapshot: &Snapshot) {
+        if self.error.is_none() {
+            self.error = self.try_read_logs(snapshot).await.err();
+        }
+    }
+
+    async fn try_read_logs(&mut self, snapshot: &Snapshot) -> Result<(), String> {
+        self.ends = self.link.request(&offsets_request(snapshot, self.id, LATEST)).await?;
+        self.starts = self.link.request(&offsets_request(snapshot, self.id, EARLIEST)).await?;
+        let request = DescribeLogDirsRequest { topics: None };
+        let response: Option<DescribeLogDirsResponse> =
+            self.link.request_if_supported(&request).await?;
+        self.directories = response.map(|response| response.results).unwrap_or_default();
+        Ok(())
+    }
+
+    /// Adds the responses to the snapshot, and returns the connection if it still works.
+    pub(super) fn merge_into(self, snapshot: &mut Snapshot) -> Option<Link> {
+        snapshot.groups.extend(self.groups);
+        snapshot.warnings.extend(self.warning);
+        merge_offsets(snapshot, self.ends, |partition| &mut partition.end);
+        merge_offsets(snapshot, self.starts, |partition| &mut partition.start);
+        let directories =
+            self.directories.into_iter().map(|one| merge_directory(snapshot, one)).collect();
+        let broker = snapshot.brokers.entry(self.id).or_default();
+        (broker.directories, broker.error) = (directories, self.error);
+        broker.error.is_none().then_some(self.link)
+    }
+}
+
+fn offsets_request(snapshot: &Snapshot, leader: i32, timestamp: i64) -> ListOffsetsRequest {
+    let topics = snapshot.topics.iter().map(|(name, topic)| {
+        let led = topic.partitions.iter().filter(|(_, one)| one.leader == Some(leader));
+        let partitions = led.map(|(&partition_index, _)| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        });
+        ListOffsetsTopic { name: name.clone(), partitions: partitions.collect() }
+    });
+    let topics = topics.filter(|topic| !topic.partitions.is_empty()).collect();
+    ListOffsetsRequest { topics, ..Default::default() }
+}
+
+fn merge_offsets(
+    snapshot: &mut Snapshot,
+    response: ListOffsetsResponse,
+    field: fn(&mut Partition) -> &mut Option<i64>,
+) {
+    for listed in response.topics {
+        let Some(topic) = snapshot.topics.get_mut(&listed.name) else { continue };
+        for result in listed.partitions.iter().filter(|one| one.error_code == 0 && one.offset >= 0)
+        {
+            if let Some(partition) = topic.partitions.get_mut(&result.partition_index) {
+                *field(partition) = Some(result.offset);
+            }
+        }
+    }
+}
+
+fn merge_directory(snapshot: &mut Snapshot, directory: DescribeLogDirsResult) -> Directory {
+    let mut bytes = 0;
+    for described in directory.topics {
+        let mut topic = snapshot.topics.get_mut(&described.name);
+        for replica in described.partitions {
+            bytes += replica.partition_size;
+            let index = replica.partition_index;
+            if let Some(partition) = topic.as_mut().and_then(|one| one.partitions.get_mut(&index)) {
+                partition.bytes = partition.bytes.max(Some(replica.partition_size));
+            }
+        }
+    }
+    Directory {
+        path: directory.log_dir,
+        is_online: directory.error_code == 0,
+        bytes,
+        total_bytes: Some(directory.total_bytes).filter(|bytes| *bytes >= 0),
+        free_bytes: Some(directory.usable_bytes).filter(|bytes| *bytes >= 0),
+    }
+}

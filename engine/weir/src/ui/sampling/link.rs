@@ -1,0 +1,63 @@
+//! A connection to one broker that is opened again after any failure.
+
+use client::{Connection, Settings};
+use runtime::clock;
+use wire::ApiKey;
+use wire::messages::Message;
+
+pub(super) struct Link {
+    pub(super) address: String,
+    settings: Settings,
+    connection: Option<Connection>,
+}
+
+impl Link {
+    pub(super) fn new(address: &str, settings: &Settings) -> Self {
+        Self { address: address.to_owned(), settings: settings.clone(), connection: None }
+    }
+
+    async fn take(&mut self) -> Result<Connection, String> {
+        match self.connection.take().filter(|connection| !connection.is_due_for_renewal()) {
+            Some(connection) => Ok(connection),
+            None => Connection::open(&self.address, &self.settings).await,
+        }
+    }
+
+    /// The highest version of an API that the broker supports.
+    pub(super) async fn version(&mut self, key: ApiKey) -> Result<Option<i16>, String> {
+        let connection = self.take().await?;
+        Ok(self.connection.insert(connection).version(key, i16::MAX).ok())
+    }
+
+    pub(super) async fn request<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+    ) -> Result<A, String> {
+        let (was_open, deadline) =
+            (self.connection.is_some(), clock::now() + self.settings.timeout());
+        match self.request_once(request).await {
+            // The broker may have restarted, or closed the idle connection.
+            Err(_) if was_open && clock::now() < deadline => self.request_once(request).await,
+            result => result,
+        }
+    }
+
+    /// Returns `None` if the broker does not support the API.
+    pub(super) async fn request_if_supported<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+    ) -> Result<Option<A>, String> {
+        match self.version(Q::KEY).await? {
+            Some(_) => self.request(request).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn request_once<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+        let mut connection = self.take().await?;
+        let response = connection.ask(request).await;
+        let response = response.map_err(|why| format!("broker {}: {why}", self.address))?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+}

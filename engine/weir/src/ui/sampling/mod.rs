@@ -1,0 +1,45 @@
+//! Samples the cluster at a fixed interval, whether or not a browser is connected.
+//!
+//! In: Kafka responses. Out: a snapshot and a point of history. Never: a request that changes state.
+
+mod ages;
+mod broker;
+mod cluster;
+mod groups;
+mod link;
+mod trends;
+
+use self::ages::Ages;
+use self::cluster::Sampler;
+use self::trends::Trends;
+use super::history;
+use super::state::Console;
+use runtime::{clock, timer};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+pub(super) async fn run(console: Rc<Console>) {
+    let mut sampler = Sampler::new(&console.bootstrap, &console.settings);
+    let (mut trends, mut ages) = (Trends::default(), Ages::default());
+    loop {
+        let next = clock::now() + console.interval;
+        match sampler.sample().await {
+            Ok(mut snapshot) => {
+                trends.derive(&mut snapshot);
+                ages.fill_in(&console, &mut snapshot).await;
+                console.history.borrow_mut().push(snapshot.time_ms, history::points(&snapshot));
+                let snapshot = Rc::new(snapshot);
+                trends.remember(&snapshot);
+                console.snapshot.replace(Some(snapshot));
+                console.error.replace(None);
+            }
+            Err(why) => {
+                trends = Trends::default();
+                console.history.borrow_mut().push(clock::unix_ms(), BTreeMap::new());
+                console.error.replace(Some(why));
+            }
+        }
+        // A slow cluster gets a pause too.
+        timer::sleep_until(next.max(clock::now() + console.interval / 4)).await;
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads one page of a topic's records, within limits on time and memory.
+
+use client::{ConsumedRecord, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader};
+use runtime::{clock, timer};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::time::Duration;
+
+const SCAN_TIME: Duration = Duration::from_secs(5);
+const SCAN_BYTES: usize = 64 * 1024 * 1024;
+/// A search from the end covers this number of the newest records, divided among the partitions.
+const SEARCHED_FROM_END: usize = 50_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The newest records. Every other start selects the oldest records from there.
+    End,
+    Beginning,
+    Offset(i64),
+    Time(i64),
+}
+
+pub(super) struct Query {
+    pub(super) topic: String,
+    pub(super) partitions: Vec<i32>,
+    pub(super) start: Start,
+    /// The next offset of each partition, as an earlier page returned it.
+    pub(super) cursor: BTreeMap<i32, i64>,
+    /// Text in lower case that the key, the value or a header must contain.
+    pub(super) search: Option<String>,
+    pub(super) limit: usize,
+    pub(super) read_committed: bool,
+}
+
+impl Query {
+    /// The number of offsets before the end of each partition that `Start::End` covers.
+    pub(super) fn newest_per_partition(&self) -> i64 {
+        let searched = self.search.as_ref().map_or(0, |_| SEARCHED_FROM_END);
+        (searched / self.partitions.len().max(1)).max(self.limit) as i64
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Page {
+    /// The records with their partitions: oldest first, and in offset order within a partition.
+    pub(super) records: Vec<(i32, ConsumedRecord)>,
+    pub(super) cursor: BTreeMap<i32, i64>,
+    /// Why the scan stopped: `end`, `limit`, `time`, `bytes` or `error`.
+    pub(super) stopped: &'static str,
+    pub(super) error: Option<String>,
+    pub(super) scanned_records: usize,
+    /// Whether a page from the end leaves out older records.
+    pub(super) has_skipped: bool,
+}
+
+/// The progress of the scan in one partition.
+struct Range {
+    next: i64,
+    end: i64,
+    matches: VecDeque<ConsumedRecord>,
+}
+
+struct Scan<'a> {
+    query: &'a Query,
+    ranges: BTreeMap<i32, Range>,
+    scanned_bytes: usize,
+    page: Page,
+}
+
+pub(super) async fn read(
+    bootstrap: &str,
+    settings: &Settings,
+    query: &Query,
+) -> Result<Page, String> {
+    let options = ReadOptions {
+        max_wait: Duration::from_millis(100),
+        partition_max_bytes: if query.search.is_some() { 1024 * 1024 } else { 128 * 1024 },
+        read_committed: query.read_committed,
+        ..ReadOptions::default()
+    };
+    let mut reader = TopicReader::open(bootstrap, settings, &query.topic, options).await?;
+    let mut scan = Scan { query, ranges: BTreeMap::new(), scanned_bytes: 0, page: Page::default() };
+    scan.locate(&mut reader).await?;
+    let deadline = clock::now() + SCAN_TIME;
+    scan.page.stopped = loop {
+        if reader.positions().is_empty() {
+            break "end";
+        } else if scan.scanned_bytes >= SCAN_BYTES {
+            break "bytes";
+        }
+        match timer::before(Some(deadline), reader.poll()).await {
+            Some(Ok(fetched)) => fetched.into_iter().for_each(|one| scan.add(one, &mut reader)),
+            Some(Err(why)) => {
+                scan.page.error = Some(why);
+                break "error";
+            }
+            None => break "time",
+        }
+    };
+    Ok(scan.finish())
+}
+
+impl Scan<'_> {
+    /// Fixes the range of each partition, so that the scan ends even while producers continue.
+    async fn locate(&mut self, reader: &mut TopicReader) -> Result<(), String> {
+        let Query { partitions, start, .. } = self.query;
+        let earliest = reader.offsets(partitions, OffsetSpec::Earliest).await?;
+        let ends = reader.offsets(partitions, OffsetSpec::Latest).await?;
+        let by_time = match start {
+            Start::Time(ms) => reader.offsets(partitions, OffsetSpec::Time(*ms)).await?,
+            _ => BTreeMap::new(),
+        };
+        let newest = self.query.newest_per_partition();
+        for (partition, end) in ends {
+            let resumed = self.query.cursor.get(&partition).copied();
+            let wanted = resumed.unwrap_or(match start {
+                Start::End | Start::Beginning => 0,
+                Start::Offset(offset) => *offset,
+                Start::Time(_) => by_time.get(&partition).copied().unwrap_or(end),
+            });
+            let mut next = wanted.max(earliest.get(&partition).copied().unwrap_or(0));
+            if *start == Start::End && next < end - newest {
+                (next, self.page.has_skipped) = (end - newest, true);
+            }
+            if next < end {
+                reader.seek(partition, next);
+            }
+            self.ranges.insert(partition, Range { next, end, matches: VecDeque::new() });
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, fetched: PartitionRecords, reader: &mut TopicReader) {
+        let Some(range) = self.ranges.get_mut(&fetched.partition) else { return };
+        let (limit, keeps_newest) = (self.query.limit, self.query.start == Start::End);
+        range.next = fetched.next_offset.min(range.end);
+        for record in fetched.records.into_iter().filter(|record| record.offset < range.end) {
+            if range.matches.len() == limit && !keeps_newest {
+                range.next = record.offset;
+                break;
+            }
+            self.page.scanned_records += 1;
+            self.scanned_bytes += size_of_val(&record) + size_of_val(&*record.headers);
+            self.scanned_bytes += fields(&record).map(<[u8]>::len).sum::<usize>();
+            if self.query.search.as_ref().is_none_or(|text| contains(&record, text)) {
+                range.matches.push_back(record);
+            }
+        }
+        if fetched.is_out_of_range {
+            let partition = fetched.partition;
+            self.page.error = Some(format!("partition {partition} was truncated during the scan"));
+        }
+        if range.next >= range.end || (range.matches.len() == limit && !keeps_newest) {
+            reader.unassign(fetched.partition);
+        }
+    }
+
+    /// Merges the partitions by timestamp. The cursor points at the first match that is left over.
+    fn finish(self) -> Page {
+        let Self { query, mut ranges, mut page, .. } = self;
+        let first = |partition: i32, range: &Range| {
+            Some(Reverse((range.matches.front()?.timestamp_ms, partition)))
+        };
+        let mut heads: BinaryHeap<_> =
+            ranges.iter().filter_map(|(partition, range)| first(*partition, range)).collect();
+        while query.start == Start::End || page.records.len() < query.limit {
+            let Some(Reverse((_, partition))) = heads.pop() else { break };
+            let range = ranges.get_mut(&partition).expect("every head has a range");
+            page.records.extend(range.matches.pop_front().map(|record| (partition, record)));
+            heads.extend(first(partition, range));
+        }
+        let older = page.records.len().saturating_sub(query.limit);
+        page.records.drain(..older);
+        page.has_skipped |= older > 0;
+        page.cursor = query.cursor.clone();
+        for (partition, range) in ranges {
+            let next = range.matches.front().map_or(range.next, |record| record.offset);
+            page.cursor.insert(partition, next);
+            if next < range.end && page.stopped == "end" {
+                page.stopped = "limit";
+            }
+        }
+        page
+    }
+}
+
+fn fields(record: &ConsumedRecord) -> impl Iterator<Item = &[u8]> {
+    let headers =
+        record.headers.iter().flat_map(|(key, value)| [Some(key.as_bytes()), value.as_deref()]);
+    [record.key.as_deref(), record.value.as_deref()].into_iter().chain(headers).flatten()
+}
+
+fn contains(record: &ConsumedRecord, lower_case: &str) -> bool {
+    fields(record).any(|field| String::from_utf8_lossy(field).to_lowercase().contains(lower_case))
+}

@@ -1,0 +1,151 @@
+//! One sample of a cluster. A value that the cluster did not report is `None`, never zero.
+
+use runtime::clock::Nanos;
+use std::collections::BTreeMap;
+use std::ops::Add;
+
+/// A topic's name and a partition's index.
+pub(super) type PartitionId = (String, i32);
+
+#[derive(Default)]
+pub(super) struct Snapshot {
+    pub(super) time_ms: i64,
+    /// The same moment on the monotonic clock, for rates.
+    pub(super) taken_at: Nanos,
+    pub(super) cluster_id: Option<String>,
+    pub(super) controller: Controller,
+    pub(super) brokers: BTreeMap<i32, Broker>,
+    pub(super) topics: BTreeMap<String, Topic>,
+    pub(super) groups: BTreeMap<String, Group>,
+    /// Sentences about the parts of the sample that are missing.
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Controller {
+    pub(super) id: Option<i32>,
+    pub(super) voters: Vec<i32>,
+    /// Why no active controller responded.
+    pub(super) error: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Broker {
+    pub(super) address: Option<String>,
+    pub(super) rack: Option<String>,
+    /// The broker is registered or has replicas, but the metadata does not advertise it.
+    pub(super) is_fenced: bool,
+    /// Why the broker did not respond.
+    pub(super) error: Option<String>,
+    pub(super) directories: Vec<Directory>,
+}
+
+pub(super) struct Directory {
+    pub(super) path: String,
+    pub(super) is_online: bool,
+    pub(super) bytes: i64,
+    pub(super) total_bytes: Option<i64>,
+    pub(super) free_bytes: Option<i64>,
+}
+
+#[derive(Default)]
+pub(super) struct Topic {
+    pub(super) is_internal: bool,
+    pub(super) error: Option<String>,
+    /// `min.insync.replicas`, which is read only for a topic with under-replicated partitions.
+    pub(super) min_isr: Option<usize>,
+    pub(super) partitions: BTreeMap<i32, Partition>,
+}
+
+#[derive(Default)]
+pub(super) struct Partition {
+    pub(super) leader: Option<i32>,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+    pub(super) start: Option<i64>,
+    pub(super) end: Option<i64>,
+    /// The size of the largest replica.
+    pub(super) bytes: Option<i64>,
+    /// The growth of the end offset per second.
+    pub(super) rate: Option<f64>,
+}
+
+#[derive(Default)]
+pub(super) struct Group {
+    /// `classic`, `consumer`, `share` or `streams`.
+    pub(super) kind: String,
+    pub(super) state: String,
+    pub(super) coordinator: i32,
+    /// Why the members or the offsets are unknown.
+    pub(super) error: Option<String>,
+    /// `None` if the group could not be described.
+    pub(super) members: Option<Vec<Member>>,
+    pub(super) partitions: BTreeMap<PartitionId, Position>,
+}
+
+pub(super) struct Member {
+    pub(super) member_id: String,
+    pub(super) instance_id: Option<String>,
+    pub(super) client_id: String,
+    pub(super) host: String,
+    /// Partitions by topic. `None` for a protocol that assigns other things, such as Connect's.
+    pub(super) assignment: Option<BTreeMap<String, Vec<i32>>>,
+}
+
+/// The progress of a group in one partition.
+#[derive(Default)]
+pub(super) struct Position {
+    /// The committed offset, or the start offset of a share group.
+    pub(super) committed: Option<i64>,
+    pub(super) lag: Option<i64>,
+    /// The age of the oldest unread record.
+    pub(super) lag_seconds: Option<f64>,
+    /// The growth of the committed offset per second.
+    pub(super) rate: Option<f64>,
+    /// The client ids of the members that have the partition. `None` if assignments are unknown.
+    pub(super) consumers: Option<Vec<String>>,
+}
+
+/// The sum of the known values, or `None` if none is known.
+pub(super) fn total<T: Add<Output = T>>(values: impl Iterator<Item = Option<T>>) -> Option<T> {
+    values.flatten().reduce(Add::add)
+}
+
+impl Snapshot {
+    pub(super) fn partition(&self, (topic, index): &PartitionId) -> Option<&Partition> {
+        self.topics.get(topic)?.partitions.get(index)
+    }
+
+    /// Every partition, with the name of its topic and its index.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (&str, i32, &Partition)> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            topic.partitions.iter().map(move |(index, partition)| (&**name, *index, partition))
+        })
+    }
+}
+
+impl Topic {
+    pub(super) fn rate(&self) -> Option<f64> {
+        total(self.partitions.values().map(|partition| partition.rate))
+    }
+
+    /// Whether a partition has a leader, but too few in-sync replicas for `acks=all`.
+    pub(super) fn is_under_min_isr(&self, partition: &Partition) -> bool {
+        let needed = self.min_isr.unwrap_or(1).min(partition.replicas.len());
+        partition.leader.is_some() && partition.isr.len() < needed
+    }
+}
+
+impl Partition {
+    pub(super) fn is_under_replicated(&self) -> bool {
+        self.replicas.iter().any(|replica| !self.isr.contains(replica))
+    }
+}
+
+impl Directory {
+    pub(super) fn is_low_on_space(&self) -> bool {
+        const FREE_SHARE_MIN: f64 = 0.15;
+        let space = self.free_bytes.zip(self.total_bytes);
+        space.is_some_and(|(free, total)| (free as f64) < total as f64 * FREE_SHARE_MIN)
+    }
+}

@@ -1,0 +1,111 @@
+//! Headless Chromium, driven by the DevTools protocol over a pipe.
+
+use super::fixture::eventually;
+use runtime::fs::TemporaryDir;
+use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::MetadataExt;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-sync \
+                     --disable-background-networking --disable-component-update \
+                     --remote-debugging-pipe";
+
+pub(super) struct Browser {
+    child: Child,
+    output: BufReader<ChildStdout>,
+    /// The id of the connection to the tab.
+    tab: Value,
+    last_id: u64,
+    /// Uncaught exceptions and violations of the content security policy.
+    pub(super) errors: Vec<String>,
+    _profile: TemporaryDir,
+}
+
+impl Browser {
+    /// Returns `None` if `chromium` is not on the PATH.
+    pub(super) fn start() -> Option<Self> {
+        let path = std::env::var_os("PATH")?;
+        let mut programs = std::env::split_paths(&path).map(|dir| dir.join("chromium"));
+        let program = programs.find(|program| program.is_file())?;
+        let profile = TemporaryDir::new(&std::env::temp_dir(), "weir-browser").unwrap();
+        let is_root = profile.path().metadata().unwrap().uid() == 0;
+        // Chromium reads commands from descriptor 3 and writes responses to descriptor 4.
+        let mut child = Command::new("sh")
+            .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#])
+            .arg(program)
+            .args(FLAGS.split(' '))
+            .args(is_root.then_some("--no-sandbox"))
+            .arg(format!("--user-data-dir={}", profile.path().display()))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let output = BufReader::new(child.stdout.take().unwrap());
+        let (tab, errors) = (Value::Null, Vec::new());
+        let mut browser = Self { child, output, tab, last_id: 0, errors, _profile: profile };
+        let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
+        let attach = json!({ "targetId": target["targetId"], "flatten": true });
+        browser.tab = browser.call("Target.attachToTarget", attach)["sessionId"].take();
+        browser.call("Runtime.enable", json!({}));
+        browser.call("Log.enable", json!({}));
+        Some(browser)
+    }
+
+    pub(super) fn call(&mut self, method: &str, params: Value) -> Value {
+        self.last_id += 1;
+        let mut command = json!({ "id": self.last_id, "method": method, "params": params });
+        if !self.tab.is_null() {
+            command["sessionId"] = self.tab.clone();
+        }
+        self.child.stdin.as_mut().unwrap().write_all(format!("{command}\0").as_bytes()).unwrap();
+        loop {
+            let mut bytes = Vec::new();
+            self.output.read_until(0, &mut bytes).unwrap();
+            assert_eq!(bytes.pop(), Some(0), "Chromium exited during {method}");
+            let mut message: Value = serde_json::from_slice(&bytes).unwrap();
+            if message["id"] == self.last_id {
+                return message["result"].take();
+            }
+            let is_violation = message["params"]["entry"]["source"] == "security";
+            if is_violation || message["method"] == "Runtime.exceptionThrown" {
+                self.errors.push(message.to_string());
+            }
+        }
+    }
+
+    /// Evaluates a script in the page. `$` finds an element.
+    pub(super) fn evaluate(&mut self, script: &str) -> Result<Value, String> {
+        let expression = format!("{{ const $ = (s) => document.querySelector(s); {script} }}");
+        let params = json!({ "expression": expression, "returnByValue": true });
+        let mut result = self.call("Runtime.evaluate", params);
+        match result.is_null() || result.get("exceptionDetails").is_some() {
+            true => Err(format!("{script}: {result}")),
+            false => Ok(result["result"]["value"].take()),
+        }
+    }
+
+    /// Runs a script as soon as the elements that it uses exist.
+    pub(super) fn run(&mut self, script: &str) -> Value {
+        eventually(|| self.evaluate(script))
+    }
+
+    /// Waits until the visible text of the page contains all of these.
+    pub(super) fn shows(&mut self, texts: &[&str]) {
+        eventually(|| {
+            let page = self.evaluate("document.body.innerText")?;
+            let page = page.as_str().unwrap_or_default();
+            match texts.iter().find(|text| !page.contains(**text)) {
+                Some(text) => Err(format!("{text:?} is not in {page:?}; {:?}", self.errors)),
+                None => Ok(()),
+            }
+        });
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        // Chromium and its helper processes exit when the pipe closes, which `wait` does first.
+        let _ = self.child.wait();
+    }
+}

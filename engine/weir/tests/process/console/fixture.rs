@@ -1,0 +1,155 @@
+//! A running console, and a broker with records and groups for it to show.
+
+use crate::common::{Broker, Client, free_port};
+use model::Compression;
+use model::record_batch::BatchBuilder;
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use wire::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitPartition,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
+};
+
+/// Markup, a terminal escape code and a right-to-left override.
+pub(super) const MARKUP: &str =
+    "<img src=x onerror=\"document.title='run'\">\u{1b}[31m\u{202e}&lt;";
+/// The smallest integer that a JavaScript number cannot hold.
+pub(super) const LARGE: i64 = (1 << 53) + 1;
+pub(super) const BINARY_BYTES: usize = 1024 * 1024;
+pub(super) const EXPLANATION: &str =
+    "billing is 3 h behind: 0/s in, 0/s out, 3 of 5 partitions have no consumer";
+
+/// Repeats `attempt` until it succeeds. The limit only ends a test that has failed.
+pub(super) fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(last) => assert!(Instant::now() < deadline, "{last}"),
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+pub(super) struct Console {
+    pub(super) child: Child,
+    pub(super) address: String,
+}
+
+impl Console {
+    pub(super) fn start(bootstrap: &str) -> Self {
+        let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
+            .args(["ui", "--listen", "127.0.0.1:0", "--interval", "200ms", "-b", bootstrap])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut line = String::new();
+        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+        let address = line.split('/').nth(2).expect("the console prints its URL").to_owned();
+        Self { child, address }
+    }
+
+    /// Sends a request head, and returns the status, the head and the body of the response.
+    pub(super) fn exchange(&self, head: &str) -> (u16, String, String) {
+        let mut stream = TcpStream::connect(&self.address).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.write_all(format!("{head}\r\n\r\n").as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        (head[9..12].parse().unwrap(), head.to_owned(), body.to_owned())
+    }
+
+    pub(super) fn get(&self, path: &str) -> (u16, String, String) {
+        self.exchange(&format!("GET {path} HTTP/1.1\r\nHost: {}", self.address))
+    }
+
+    pub(super) fn json(&self, path: &str) -> Value {
+        serde_json::from_str(&self.get(path).2).unwrap()
+    }
+
+    /// The JSON at a path, once it satisfies a condition.
+    pub(super) fn until(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        eventually(|| {
+            let body = self.json(path);
+            if condition(&body) { Ok(body) } else { Err(format!("{path}: {body}")) }
+        })
+    }
+}
+
+impl Drop for Console {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Three hours ago.
+pub(super) fn first_timestamp() -> i64 {
+    static FIRST: std::sync::OnceLock<i64> = std::sync::OnceLock::new();
+    *FIRST.get_or_init(|| runtime::clock::unix_ms() - 3 * 3_600_000)
+}
+
+/// Produces order `number`, with a timestamp and a partition that follow from it.
+pub(super) fn produce_order(client: &mut Client, number: i32) {
+    let (key, value) = (format!("key-{number}"), format!(r#"{{"order":{number},"id":{LARGE}}}"#));
+    let (timestamp, trace) = (first_timestamp() + i64::from(number), format!("Trace-{number}"));
+    let mut builder = BatchBuilder::default();
+    builder.begin(timestamp);
+    let headers = [("trace", Some(trace.as_bytes()))];
+    builder.push(timestamp, Some(key.as_bytes()), Some(value.as_bytes()), &headers);
+    produce(client, "orders", number % 3, builder.finish(Compression::None));
+}
+
+fn produce(client: &mut Client, topic: &str, partition: i32, batch: &[u8]) {
+    let frame = client.produce_frame(topic, 1, &[(partition, batch)]);
+    client.send(&frame);
+    assert_eq!(client.produced().unwrap()[0].1, 0);
+}
+
+fn commit(client: &mut Client, group: &str, topic: &str, offsets: &[i64]) {
+    let partitions = (0..).zip(offsets).map(|(partition_index, &committed_offset)| {
+        OffsetCommitPartition { partition_index, committed_offset, ..Default::default() }
+    });
+    let (name, partitions) = (topic.to_owned(), partitions.collect());
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned(),
+        topics: vec![OffsetCommitTopic { name, partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let response: OffsetCommitResponse = client.ask(&request, 7);
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
+}
+
+/// A broker that keeps its port across restarts. `orders` has 30 records in 3 partitions, and `odd`
+/// has a record of markup and a large binary one. The only member of `billing` has left `orders`
+/// unread. A second group is named with markup.
+pub(super) fn broker_with_data() -> Broker {
+    let listeners = format!("PLAINTEXT://127.0.0.1:{}", free_port());
+    let broker = Broker::start(&["--listeners", &listeners, "--message.max.bytes", "2097152"]);
+    let client = &mut broker.client().patient();
+    client.create("orders", 3);
+    client.create("odd", 2);
+    (0..30).for_each(|number| produce_order(client, number));
+    let (markup, mut builder) = (Some(MARKUP.as_bytes()), BatchBuilder::default());
+    builder.begin(first_timestamp());
+    builder.push(first_timestamp(), markup, markup, &[(MARKUP, markup)]);
+    builder.push(first_timestamp(), None, Some(&vec![0xfe; BINARY_BYTES]), &[]);
+    produce(client, "odd", 0, builder.finish(Compression::None));
+    commit(client, "billing", "orders", &[4, 4, 4]);
+    commit(client, MARKUP, "odd", &[LARGE]);
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "billing".to_owned(),
+        member_id: "one".to_owned(),
+        rebalance_timeout_ms: Some(60_000),
+        subscribed_topic_names: Some(vec!["odd".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let joined: ConsumerGroupHeartbeatResponse = client.ask(&join, 1);
+    assert_eq!(joined.error_code, 0);
+    broker
+}
