@@ -27,6 +27,7 @@ pub fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(serve::command())
         .subcommand(doctor::command())
+        .subcommand(crate::ui::command())
         .subcommand(inspect_command())
         .subcommand(repair_command())
         .subcommands(recovery::commands())
@@ -167,6 +168,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
         }
         ("serve", args) => serve::run(args),
         ("doctor", args) => doctor::run(args),
+        ("ui", args) => crate::ui::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
     }
 }

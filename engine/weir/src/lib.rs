@@ -10,6 +10,7 @@ mod output;
 mod recovery;
 mod serve;
 mod tools;
+mod ui;
 
 /// The abbreviated commit that this program was built from, or `unknown`.
 pub const COMMIT: &str = env!("WEIR_COMMIT");

@@ -119,7 +119,7 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
 }
 
 /// Brokers do not mark every secret as sensitive, for example the credentials in a URL.
-fn displayed_value(entry: &DescribeConfigsEntry) -> Option<String> {
+pub(crate) fn displayed_value(entry: &DescribeConfigsEntry) -> Option<String> {
     if entry.is_sensitive || is_secret_name(&entry.name) {
         return Some(REDACTED.to_owned());
     }
@@ -151,7 +151,7 @@ async fn alter_and_tell(
     Ok(())
 }
 
-fn source(code: i8) -> &'static str {
+pub(crate) fn source(code: i8) -> &'static str {
     match code {
         SOURCE_TOPIC => "topic",
         SOURCE_DYNAMIC_BROKER => "dynamic broker",
@@ -166,7 +166,7 @@ fn source(code: i8) -> &'static str {
 /// Resources in one request.
 const ASKED_AT_ONCE: usize = 500;
 
-async fn entries(
+pub(crate) async fn entries(
     cluster: &mut Cluster,
     kind: Kind,
     name: &str,

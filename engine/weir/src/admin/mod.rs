@@ -5,7 +5,7 @@
 mod acl;
 mod bootstrap;
 mod cluster;
-mod config;
+pub(crate) mod config;
 mod connection;
 mod failures;
 mod flags;
@@ -15,10 +15,10 @@ mod offsets;
 mod profiles;
 mod records;
 mod share_group;
-mod streams_group;
+pub(crate) mod streams_group;
 mod topic;
 mod transaction;
-mod units;
+pub(crate) mod units;
 mod user;
 mod view;
 
@@ -157,7 +157,7 @@ async fn dispatch(cluster: &mut Cluster, admin: Admin, format: Format) -> Result
     }
 }
 
-fn failed(why: &str) -> ExitCode {
+pub(crate) fn failed(why: &str) -> ExitCode {
     // A broker may quote the value of a setting that it rejects.
     let secrets = Secrets::of(std::env::args_os().chain(std::env::var_os("WEIR_BOOTSTRAP_SERVER")));
     for failure in failures::split(why) {
@@ -165,3 +165,4 @@ fn failed(why: &str) -> ExitCode {
     }
     ExitCode::FAILURE
 }
+pub(crate) mod records { pub(crate) mod json { pub(crate) fn encode(_: &str, _: i32, _: &client::ConsumedRecord) -> String { String::new() } } }

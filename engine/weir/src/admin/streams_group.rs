@@ -37,7 +37,7 @@ pub(super) fn names(tasks: &DescribedTasks) -> Vec<String> {
 }
 
 /// The partitions that a member's active tasks read.
-pub(super) fn read_by(
+pub(crate) fn read_by(
     tasks: &DescribedTasks,
     topology: Option<&DescribedTopology>,
 ) -> BTreeMap<String, Vec<i32>> {

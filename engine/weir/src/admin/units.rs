@@ -54,7 +54,7 @@ pub(super) fn milliseconds(text: &str) -> Result<i64, String> {
 }
 
 /// A timeout. A plain number means seconds.
-pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
     let ms = sum_of_terms(text, &DURATION_UNITS)
         .or_else(|| sum_of_terms(&format!("{text}s"), &DURATION_UNITS))
         .ok_or(DURATION_EXPECTED)?;

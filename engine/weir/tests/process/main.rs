@@ -14,6 +14,7 @@ mod cluster;
 mod cluster_health;
 mod command_line;
 mod connection_options;
+mod console;
 mod doctor;
 mod fetch;
 mod groups;
