@@ -78,6 +78,12 @@ impl Acls {
         self.all.insert(id, acl);
     }
 
+    /// The ACL with this id.
+    #[must_use]
+    pub fn get(&self, id: &AclId) -> Option<&Acl> {
+        self.all.get(id)
+    }
+
     /// Takes one away. Whether it was there.
     pub fn remove(&mut self, id: &AclId) -> bool {
         let Some(acl) = self.all.remove(id) else { return false };

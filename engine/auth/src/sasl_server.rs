@@ -55,6 +55,7 @@ impl std::fmt::Debug for Mechanisms {
 pub struct SaslServer {
     mechanism: Mechanism,
     challenge: Option<Challenge>,
+    claimed_user: Option<String>,
 }
 
 /// The result of processing one SASL message from the client.
@@ -70,13 +71,19 @@ impl SaslServer {
     /// Begins one.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, challenge: None }
+        Self { mechanism, challenge: None, claimed_user: None }
     }
 
     /// Its mechanism.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
+    }
+
+    /// The user that the client has named so far, whether or not it has proved that identity.
+    #[must_use]
+    pub fn claimed_user(&self) -> Option<&str> {
+        self.claimed_user.as_deref()
     }
 
     /// Reads the client's next message. `credential` finds what is known of a user, `nonce` is random text without a comma.
@@ -92,12 +99,14 @@ impl SaslServer {
     ) -> Result<Step, String> {
         match (self.mechanism, self.challenge.take()) {
             (Mechanism::Plain, _) => {
-                plain(message, &known.passwords).map(|user| Step::Proved(Vec::new(), user))
+                let user = plain(message, &known.passwords, &mut self.claimed_user)?;
+                Ok(Step::Proved(Vec::new(), user))
             }
             (Mechanism::Scram(hash), None) => {
                 let find = |user: &str| credential(hash, user);
                 let (challenge, answer) =
                     Challenge::new(hash, message, find, nonce, &known.secret)?;
+                self.claimed_user = Some(challenge.user.clone());
                 self.challenge = Some(challenge);
                 Ok(Step::Answer(answer))
             }
@@ -110,12 +119,13 @@ impl SaslServer {
 }
 
 /// The user of a message of PLAIN.
-fn plain(message: &[u8], passwords: &BTreeMap<String, String>) -> Result<String, String> {
+fn plain(message: &[u8], passwords: &BTreeMap<String, String>, claimed_user: &mut Option<String>) -> Result<String, String> {
     let text = std::str::from_utf8(message).map_err(|_| "the PLAIN message is malformed")?;
     let parts: Vec<&str> = text.split('\0').collect();
     let [acts_for, user, password] = parts[..] else {
         return Err("the PLAIN message is malformed".to_owned());
     };
+    *claimed_user = Some(user.to_owned());
     if !acts_for.is_empty() && acts_for != user {
         return Err("the authorization id must match the user name".to_owned());
     }

@@ -1,8 +1,9 @@
 //! Broker liveness: heartbeats, fencing and controlled shutdown (KIP-631).
 
 use crate::controller::Controller;
+use crate::events::EventKind;
 use crate::partition_change::Change;
-use model::ErrorCode;
+use model::{ErrorCode, log_event};
 use wire::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, BrokerHeartbeatRequest,
     BrokerHeartbeatResponse,
@@ -37,7 +38,8 @@ impl Controller {
         });
     }
 
-    fn fence(&mut self, id: i32) {
+    fn fence(&mut self, id: i32, kind: EventKind, reason: &str) {
+        self.events.push(kind, log_event!("Fenced a broker.", broker = id, reason = reason));
         self.change_broker(id, BrokerRegistrationChangeRecord { fenced: 1, ..Default::default() });
         self.take_from(id);
     }
@@ -49,7 +51,9 @@ impl Controller {
             !self.state.brokers[id].fenced && self.now_ms >= until_ms
         };
         let silent: Vec<i32> = self.state.brokers.keys().copied().filter(is_silent).collect();
-        silent.into_iter().for_each(|id| self.fence(id));
+        for id in silent {
+            self.fence(id, EventKind::Failure, "its session timed out");
+        }
     }
 
     /// A broker says that it lives.
@@ -72,10 +76,10 @@ impl Controller {
             should_shut_down = known.fenced || self.lets_go(id);
             if should_shut_down && !known.fenced {
                 // It need not wait for its session's end when it comes back.
-                self.fence(id);
+                self.fence(id, EventKind::Change, "its controlled shutdown is complete");
             }
         } else if !known.fenced && asked.want_fence {
-            self.fence(id);
+            self.fence(id, EventKind::Failure, "it requested to be fenced");
         } else if known.fenced && !asked.want_fence && is_caught_up {
             let unfenced = BrokerRegistrationChangeRecord { fenced: -1, ..Default::default() };
             self.change_broker(id, unfenced);
@@ -91,7 +95,7 @@ impl Controller {
     pub fn lose(&mut self, id: i32, epoch: i64) {
         let is_known = self.check_epoch(id, epoch).is_ok();
         if is_known && !self.state.brokers[&id].fenced {
-            self.fence(id);
+            self.fence(id, EventKind::Failure, "its process has exited");
         }
     }
 

@@ -1,6 +1,8 @@
 //! The state of the active controller, and how its decisions become records.
 
+use crate::events::{Event, Events};
 use crate::state::State;
+use auth::Identity;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use metadata::effective_config::SettingValues;
 use metadata::features::{
@@ -8,6 +10,7 @@ use metadata::features::{
     STREAMS_GROUPS,
 };
 use metadata::topic_settings;
+use model::log_event;
 use std::collections::BTreeMap;
 use wire::metadata_records::{
     AbortTransactionRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord, NoOpRecord,
@@ -83,6 +86,7 @@ pub struct Controller {
     /// Offset behind the last record.
     end: i64,
     written: Vec<MetadataRecord>,
+    pub(crate) events: Events,
     balance_at_ms: Option<u64>,
     chance: u64,
     /// Whether this controller belongs to a standalone broker, which has no metadata log.
@@ -106,6 +110,7 @@ impl Controller {
             now_ms,
             end,
             written: Vec::new(),
+            events: Events::default(),
             chance: seed | 1,
             is_standalone: false,
         };
@@ -145,12 +150,12 @@ impl Controller {
             name: IN_SYNC_MIN.to_owned(),
             value: Some(self.in_sync_min("").to_string()),
         }));
-        self.write(records);
+        self.begin_with(records);
     }
 
-    /// Takes over what there was before the cluster.
+    /// Takes over what there was before the cluster. These records are not changes, and have no events.
     pub fn begin_with(&mut self, records: Vec<MetadataRecord>) {
-        self.write(records);
+        records.into_iter().for_each(|record| self.apply(record));
     }
 
     /// Writes a record that changes nothing: once it is committed, no other controller had taken over before now.
@@ -183,12 +188,30 @@ impl Controller {
         std::mem::take(&mut self.written)
     }
 
+    /// Takes the log lines that describe the decisions since the last call. The caller writes them
+    /// once the records are durable.
+    #[must_use]
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events.pending)
+    }
+
+    /// Names this client in the events of all further decisions, until the next call.
+    pub fn set_requester(&mut self, client: Option<&Identity>) {
+        let fields = |who: &Identity| log_event!("", principal = who.principal, address = who.host);
+        self.events.requester = client.map(fields).unwrap_or_default();
+    }
+
     pub(crate) fn write(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
         for record in records {
-            self.state.apply(record.clone()).expect("what is decided fits what is known");
-            self.written.push(record);
-            self.end += 1;
+            self.events.describe(&self.state, &record);
+            self.apply(record);
         }
+    }
+
+    fn apply(&mut self, record: MetadataRecord) {
+        self.state.apply(record.clone()).expect("what is decided fits what is known");
+        self.written.push(record);
+        self.end += 1;
     }
 
     /// Tells the time. Does what is due.

@@ -10,6 +10,7 @@ mod configs;
 mod controller;
 mod directories;
 mod election;
+mod events;
 mod features;
 mod isr;
 mod partition_change;
@@ -26,3 +27,4 @@ mod tests;
 mod topics;
 
 pub use controller::{Controller, Defaults};
+pub use events::{Event, EventKind};

@@ -42,6 +42,8 @@ pub struct State {
     collision_keys: BTreeMap<String, TopicId>,
     /// The number of partitions of all topics.
     pub(crate) partition_count: usize,
+    /// The number of partitions without a leader.
+    offline_count: usize,
     /// What is set.
     pub settings: BTreeMap<Resource, SettingValues>,
     /// Levels that hold for all.
@@ -71,6 +73,12 @@ impl State {
         self.begun.is_open()
     }
 
+    /// The number of partitions without a leader.
+    #[must_use]
+    pub fn offline_partition_count(&self) -> usize {
+        self.offline_count
+    }
+
     /// Long: one match of all record types.
     fn change(&mut self, record: MetadataRecord) -> Result<(), String> {
         use MetadataRecord as R;
@@ -92,19 +100,25 @@ impl State {
                     self.collision_keys.remove(&key);
                 }
                 self.partition_count -= topic.partitions.len();
+                self.offline_count -= topic.partitions.values().map(offline).sum::<usize>();
                 self.names.remove(&topic.name);
                 self.settings.remove(&(metadata::alterations::RESOURCE_TOPIC, topic.name));
             }
             R::PartitionRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
                 let topic = topic.ok_or_else(|| unknown(record.topic_id))?;
+                self.offline_count += offline(&record);
                 let previous = topic.partitions.insert(record.partition_id, record);
+                self.offline_count -= previous.as_ref().map_or(0, offline);
                 self.partition_count += usize::from(previous.is_none());
             }
             R::PartitionChangeRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
                 let partition = topic.and_then(|one| one.partitions.get_mut(&record.partition_id));
-                change_partition(partition.ok_or_else(|| unknown(record.topic_id))?, record);
+                let partition = partition.ok_or_else(|| unknown(record.topic_id))?;
+                self.offline_count -= offline(partition);
+                change_partition(partition, record);
+                self.offline_count += offline(partition);
             }
             R::ConfigRecord(ConfigRecord { resource_type, resource_name, name, value }) => {
                 let resource = (resource_type, resource_name);
@@ -239,7 +253,11 @@ fn unknown(topic: TopicId) -> String {
     format!("a metadata record refers to an unknown partition of topic id {topic}")
 }
 
-fn change_partition(partition: &mut PartitionRecord, record: PartitionChangeRecord) {
+fn offline(partition: &PartitionRecord) -> usize {
+    usize::from(partition.leader == NOBODY)
+}
+
+pub(crate) fn change_partition(partition: &mut PartitionRecord, record: PartitionChangeRecord) {
     partition.partition_epoch += 1;
     if record.leader != AS_BEFORE {
         partition.leader = record.leader;

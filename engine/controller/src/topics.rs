@@ -1,6 +1,7 @@
 //! Decides CreateTopics, DeleteTopics and CreatePartitions.
 
 use crate::controller::Controller;
+use crate::events::EventKind;
 use crate::partition_change::Change;
 use crate::state::{NOBODY, Topic};
 use metadata::alterations::RESOURCE_TOPIC;
@@ -216,6 +217,14 @@ impl Controller {
 
     fn make(&mut self, name: &str, new: New) -> TopicId {
         let topic_id = self.fresh_id();
+        let created = model::log_event!(
+            "Created a topic.",
+            topic = name,
+            id = topic_id,
+            partitions = new.replicas.len(),
+            replication_factor = new.replicas.first().map_or(0, Vec::len)
+        );
+        self.events.push(EventKind::Change, created);
         let topic = TopicRecord { name: name.to_owned(), topic_id };
         let set = |(setting, value): (String, String)| {
             MetadataRecord::ConfigRecord(ConfigRecord {
@@ -362,6 +371,9 @@ impl Controller {
         };
         *added += i64::from(more);
         if !validate_only {
+            let (topic, partitions) = (&self.state.topics[&id].name, count + more);
+            let text = model::log_event!("Added partitions.", topic = topic, partitions = partitions, previous = count);
+            self.events.push(EventKind::Change, text);
             let new = replicas.into_iter().zip(count..);
             let records: Vec<_> =
                 new.map(|(replicas, index)| self.new_partition(id, index, replicas)).collect();

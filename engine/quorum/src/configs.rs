@@ -2,11 +2,12 @@
 
 use crate::node::Node;
 use auth::Identity;
-use auth::acl::Operation;
+use auth::acl::{CLUSTER, Kind, Operation};
 use controller::state::State;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use model::ErrorCode;
 use std::collections::BTreeSet;
+use wire::ApiKey;
 use wire::messages::{
     DescribeConfigsEntry, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
     DescribeConfigsResult,
@@ -43,7 +44,12 @@ pub(crate) fn describe(
     let mut seen = BTreeSet::new();
     let once =
         request.resources.iter().filter(|one| seen.insert((one.resource_type, &one.resource_name)));
-    DescribeConfigsResponse { results: once.map(result).collect(), ..Default::default() }
+    let results: Vec<_> = once.map(result).collect();
+    if results.iter().any(|one| one.error_code == ErrorCode::ClusterAuthorizationFailed.code()) {
+        let request = (who, ApiKey::DescribeConfigs);
+        node.on_denied(request, Operation::DescribeConfigs, (Kind::Cluster, CLUSTER), true);
+    }
+    DescribeConfigsResponse { results, ..Default::default() }
 }
 
 fn entries(

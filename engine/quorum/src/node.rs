@@ -4,10 +4,14 @@ use crate::batches;
 use crate::connections::Connections;
 use crate::election_state::NodeIdentity;
 use crate::log::Log;
+use crate::reports::{Report, Uncommitted};
+use crate::status::{Refusals, Status};
 use crate::voters::{self, VoterAt};
+use auth::Identity;
+use auth::acl::{Kind, Operation};
 use auth::authorizer::StandardAuthorizer;
 use client::Security;
-use controller::{Controller, Defaults};
+use controller::{Controller, Defaults, EventKind};
 use metadata::alterations::{RESOURCE_BROKER, overridden_settings};
 use metadata::security::SecurityMetadata;
 use model::{ErrorCode, TopicId};
@@ -17,10 +21,13 @@ use runtime::notify::Notify;
 use runtime::random;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use transport::authenticator::Attempt;
 use transport::listener_security::ListenerSecurity;
+use wire::ApiKey;
 use wire::control_records::{ControlRecord, LeaderChange, VoterId};
 use wire::metadata_records::MetadataRecord;
 
@@ -80,8 +87,8 @@ pub struct Settings {
     pub defaults: Defaults,
     /// Writes to the log.
     pub tell: Tell,
-    /// Writes a warning that anybody can cause, unless there were many just now.
-    pub complain: fn(&str),
+    /// Writes a structured event to the log.
+    pub report: fn(Report<'_>),
 }
 
 /// The part of a controller's state that other threads may access.
@@ -91,10 +98,27 @@ pub struct Handle {
     pub stop: AtomicBool,
     /// Why it cannot go on.
     pub failure: OnceLock<String>,
+    /// The state of the quorum and the cluster.
+    pub status: Status,
+    /// The refusals of the controller listener.
+    pub refusals: Arc<Refusals>,
     brought: OnceLock<Vec<MetadataRecord>>,
 }
 
 impl Handle {
+    /// Whether this controller is the active one. A controller that loses its majority resigns.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.status.is_active.load(Ordering::Relaxed) && self.failure.get().is_none()
+    }
+
+    /// The ID of the active controller, if this controller is active or follows one.
+    #[must_use]
+    pub fn leader_id(&self) -> Option<i32> {
+        let id = self.status.leader_id.load(Ordering::Relaxed);
+        (id >= 0 && self.failure.get().is_none()).then_some(id)
+    }
+
     /// Tells what a cluster has that begins with this node. Others do not count it.
     pub fn bring(&self, records: Vec<MetadataRecord>) {
         let _ = self.brought.set(records);
@@ -135,6 +159,9 @@ pub(crate) struct Node {
     heard_at: RefCell<Option<VoterAt>>,
     /// Voters as the log records them, each with the different address at which it was found.
     relocated: RefCell<BTreeMap<VoterAt, VoterAt>>,
+    uncommitted: RefCell<Uncommitted>,
+    /// The last active controller that was logged, and its epoch.
+    logged_leader: Cell<Option<(i32, i32)>>,
     pub(crate) changed: Notify,
     pub(crate) visitors: Connections,
 }
@@ -165,6 +192,8 @@ impl Node {
             founders: RefCell::default(),
             heard_at: RefCell::default(),
             relocated: RefCell::default(),
+            uncommitted: RefCell::default(),
+            logged_leader: Cell::default(),
             changed: Notify::default(),
         }
     }
@@ -173,8 +202,28 @@ impl Node {
         (self.settings.tell)(false, text);
     }
 
-    pub(crate) fn on_connection_closed(&self, why: &str) {
-        (self.settings.complain)(&format!("The controller closed a connection: {why}."));
+    pub(crate) fn on_connection_closed(&self, peer: Option<SocketAddr>, reason: &str) {
+        (self.settings.report)(Report::Closed { peer, reason });
+    }
+
+    pub(crate) fn on_login_failed(&self, peer: Option<SocketAddr>, attempt: Attempt<'_>, reason: &str) {
+        self.handle.refusals.failed_logins.fetch_add(1, Ordering::Relaxed);
+        let listener = &self.settings.listener;
+        (self.settings.report)(Report::LoginFailed { listener, peer, attempt, reason });
+    }
+
+    /// Logs a denied operation, and counts its request unless that has an earlier denial.
+    pub(crate) fn on_denied(
+        &self,
+        (who, key): (&Identity, ApiKey),
+        operation: Operation,
+        resource: (Kind, &str),
+        is_first: bool,
+    ) {
+        if is_first {
+            self.handle.refusals.denied.count(key);
+        }
+        (self.settings.report)(Report::Denied { who, key, operation, resource });
     }
 
     pub(crate) fn warn(&self, text: &str) {
@@ -271,8 +320,47 @@ impl Node {
     pub(crate) fn vote<T>(&self, act: impl FnOnce(&mut Voter, u64) -> T) -> Option<T> {
         let done = act(self.voter.borrow_mut().as_mut()?, now_ms());
         self.follow_role();
+        self.publish();
         self.changed.notify();
         Some(done)
+    }
+
+    /// Updates the status for other threads, and logs the decisions that are committed now.
+    pub(crate) fn publish(&self) {
+        let (status, (leader, epoch)) = (&self.handle.status, self.leader());
+        let committed = self.uncommitted.borrow_mut().take_committed(self.high_watermark());
+        for event in &committed {
+            match event.kind {
+                EventKind::CleanElection => &status.clean_elections,
+                EventKind::UncleanElection => &status.unclean_elections,
+                EventKind::Change | EventKind::Failure => continue,
+            }
+            .fetch_add(1, Ordering::Relaxed);
+        }
+        (self.settings.report)(Report::Decisions(&committed));
+        let active = self.active.borrow();
+        if let Some((_, controller)) = &*active {
+            let (state, brokers) = (controller.state(), &controller.state().brokers);
+            let fenced = brokers.values().filter(|broker| broker.fenced).count();
+            status.fenced_brokers.store(fenced as u64, Ordering::Relaxed);
+            status.active_brokers.store((brokers.len() - fenced) as u64, Ordering::Relaxed);
+            status.offline_partitions.store(state.offline_partition_count() as u64, Ordering::Relaxed);
+        }
+        status.is_active.store(active.is_some(), Ordering::Relaxed);
+        status.leader_id.store(leader, Ordering::Relaxed);
+        status.epoch.store(epoch, Ordering::Relaxed);
+        status.high_watermark.store(self.high_watermark(), Ordering::Relaxed);
+        status.end_offset.store(self.log.borrow().end().offset, Ordering::Relaxed);
+        let is_other = leader >= 0 && leader != self.settings.node_id;
+        if is_other && self.logged_leader.replace(Some((leader, epoch))) != Some((leader, epoch)) {
+            self.info(&format!("The active controller changed. controller={leader} epoch={epoch}"));
+        }
+    }
+
+    /// Logs the decisions whose fate this controller will not learn as the active one.
+    pub(crate) fn log_decisions_in_doubt(&self) {
+        let events = self.uncommitted.borrow_mut().take_in_doubt();
+        (self.settings.report)(Report::Decisions(&events));
     }
 
     /// Becomes active if this node was elected, and stops being it if it leads no more.
@@ -284,6 +372,7 @@ impl Node {
             return;
         }
         if self.active.take().is_some() {
+            self.log_decisions_in_doubt();
             self.info(&format!("This controller is no longer active. epoch={epoch}"));
         }
         if let Some(epoch) = leads_in
@@ -401,6 +490,7 @@ impl Node {
         }
         let end = LogEnd { epoch: *epoch, offset: self.log.borrow().end().offset };
         self.append(&batches::of_records(&records, end))?;
+        self.uncommitted.borrow_mut().push(controller.end(), controller.take_events());
         assert_eq!(
             controller.end(),
             self.log.borrow().end().offset,

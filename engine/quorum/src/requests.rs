@@ -7,6 +7,7 @@ use controller::Controller;
 use controller::requests::{ControllerRequest, QuorumView, RequestHandler};
 use metadata::authorization::{NO_AUTHORIZER, Permits, to_cluster};
 use model::{ErrorCode, at_once};
+use std::cell::Cell;
 use wire::messages::Message;
 use wire::primitives::Reader;
 use wire::{ApiKey, WireError};
@@ -47,11 +48,18 @@ pub(crate) fn is_of_clients(key: ApiKey) -> bool {
 
 /// Has the active controller decide, and answers once that is committed.
 pub(crate) async fn decide<R: ControllerRequest>(node: &Node, asked: &R) -> R::Response {
+    decide_as(node, None, asked).await
+}
+
+/// The same, and names the client in the log lines of an admin request.
+async fn decide_as<R: ControllerRequest>(node: &Node, who: Option<&Identity>, asked: &R) -> R::Response {
     let decide = |controller: &mut Controller| {
         let before = controller.end();
         let voters = node.voters().1.iter().map(|voter| voter.id).collect();
         let quorum = QuorumView { cluster_id: node.cluster_id(), voters };
+        controller.set_requester(who.filter(|_| is_of_clients(R::KEY)));
         let answer = at_once(asked.decide(controller, &quorum, &mut async || ()));
+        controller.set_requester(None);
         // "That is so already" would be said also by one whom the others have replaced. Brokers name their epochs.
         if controller.end() == before && is_of_clients(R::KEY) && !node.peers().is_empty() {
             controller.confirm();
@@ -75,7 +83,7 @@ async fn decide_for<R: ControllerRequest>(
         if matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
             return asked.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
         }
-        return decide(node, &asked).await;
+        return decide_as(node, Some(who), &asked).await;
     };
     let looked_at = node.decide(|controller| {
         let state = controller.state();
@@ -84,12 +92,13 @@ async fn decide_for<R: ControllerRequest>(
         };
         let name_of = |id| state.topics.get(&id).map(|topic| topic.name.clone());
         let is_there = |name: &str| state.names.contains_key(name);
-        let needed = to_cluster(R::KEY);
-        match needed.is_none_or(|operation| may(operation, Kind::Cluster, CLUSTER)) {
-            true => {
-                let permits = Permits { may: &may, name_of: &name_of, is_there: &is_there };
-                Ok(asked.withhold(&permits))
-            }
+        let is_first = Cell::new(true);
+        let on_denied = |operation, kind, name: &str| {
+            node.on_denied((who, R::KEY), operation, (kind, name), is_first.replace(false));
+        };
+        let permits = Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there };
+        match to_cluster(R::KEY).is_none_or(|needed| permits.require(needed, Kind::Cluster, CLUSTER)) {
+            true => Ok(asked.withhold(&permits)),
             false => Err(ErrorCode::ClusterAuthorizationFailed),
         }
     });
@@ -97,7 +106,7 @@ async fn decide_for<R: ControllerRequest>(
         None => asked.rejected(ErrorCode::NotController, None),
         Some((Err(error), _)) => asked.rejected(error, None),
         Some((Ok(refused), _)) => {
-            let mut answer = decide(node, &asked).await;
+            let mut answer = decide_as(node, Some(who), &asked).await;
             if let Some(refused) = refused {
                 R::put_back(&mut answer, refused);
             }

@@ -9,27 +9,27 @@ use crate::voter_changes;
 use crate::voter_registration;
 use crate::voters::key;
 use crate::{describe, disk, opening, peers};
-use auth::acl::Operation;
+use auth::acl::{CLUSTER, Kind, Operation};
 use auth::{ANONYMOUS, Identity};
 use controller::requests::dispatch;
 use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
 use model::limits::CONTROL_FRAME_BYTES_MAX;
-use model::{ErrorCode, TopicId};
+use model::{ErrorCode, TopicId, log_event};
 use raft::{LogEnd, NodeId, VoteRequest as Vote};
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
 use std::cell::RefCell;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use transport::Stream;
-use transport::authenticator::{Login, Turn};
+use transport::authenticator::{Attempt, Login, Turn};
 use wire::frame::{PREFIX_BYTES, response_frame_bytes};
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::messages::*;
@@ -115,6 +115,7 @@ async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> 
             node.vote(|voter, now| voter.on_time(now));
             node.decide(|_| ());
         }
+        node.publish();
         let next = Duration::from_millis(node.next_ms().saturating_sub(now_ms()).max(1));
         timer::sleep(next.min(LOOK_EVERY)).await;
         if node.leads_for_others() {
@@ -124,6 +125,8 @@ async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> 
         }
     }
     timer::before(Some(clock::now() + RESIGNS_WITHIN), peers::resign(&node)).await;
+    node.publish();
+    node.log_decisions_in_doubt();
     listener.shutdown();
     Ok(())
 }
@@ -151,12 +154,12 @@ async fn accept(node: Rc<Node>, listener: Rc<Listener>) {
 
 async fn answer_all(node: Rc<Node>, socket: Socket) {
     let told = Told::default();
-    let socket = Rc::new(socket);
+    let (peer, socket) = (socket.peer_address(), Rc::new(socket));
     let visitor = node.visitors.admit(Rc::clone(&socket), clock::now());
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
     match node.settings.listener_security.open(socket, &pool).await {
-        Ok((stream, login)) => answer_each(&node, &visitor, &stream, login, &told).await,
-        Err(Some(why)) => node.on_connection_closed(&why),
+        Ok((stream, login)) => answer_each(&node, &visitor, &stream, peer, login, &told).await,
+        Err(Some(why)) => node.on_login_failed(peer, Attempt::TLS, &why),
         Err(None) => {}
     }
     node.visitors.forget(&visitor);
@@ -170,6 +173,7 @@ async fn answer_each(
     node: &Rc<Node>,
     visitor: &InboundConnection,
     stream: &Stream,
+    peer: Option<SocketAddr>,
     mut login: Login,
     told: &Told,
 ) {
@@ -181,7 +185,7 @@ async fn answer_each(
             false => login.frame_bytes(buffer.bytes(), FRAME_BYTES_MAX).ok(),
         };
         let Some(wanted) = wanted.filter(|wanted| wanted.unwrap_or(0) <= FRAME_BYTES_MAX) else {
-            return node.on_connection_closed("the peer did not send a valid Kafka request");
+            return node.on_connection_closed(peer, "the peer did not send a valid Kafka request");
         };
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
             visitor.spoke(clock::now());
@@ -193,7 +197,10 @@ async fn answer_each(
             let is_sent =
                 out.is_empty() || stream.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_ok();
             if let Some(why) = ends {
-                return node.on_connection_closed(&why);
+                return match login.has_failed() {
+                    true => node.on_login_failed(peer, login.attempt(), &why),
+                    false => node.on_connection_closed(peer, &why),
+                };
             }
             if !is_sent {
                 return;
@@ -223,7 +230,8 @@ async fn answer_one(
         Turn::Passes => {
             let (code, who) = (frame.first_chunk::<2>(), login.who());
             let key = code.and_then(|code| ApiKey::of_controllers(i16::from_be_bytes(*code)));
-            if key.is_some_and(|key| !is_of_clients(key)) && !is_node(node, who) {
+            let mut of_nodes = key.into_iter().filter(|key| !is_of_clients(*key));
+            if of_nodes.any(|key| !require(node, who, key, Operation::ClusterAction)) {
                 let who = &who.principal;
                 return Err(format!(
                     "{who} lacks ClusterAction; if it is a node, add it to super.users"
@@ -235,7 +243,7 @@ async fn answer_one(
         Turn::Answered(out) => Ok((out, None)),
         Turn::Refused(out, why) => {
             timer::sleep(node.settings.listener_security.refuses_after).await;
-            Ok((out, Some(format!("authentication failed: {why}"))))
+            Ok((out, Some(why)))
         }
     }
 }
@@ -253,6 +261,15 @@ fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
         node.decide(|active| guard.allows_on_cluster(&active.state().secured.acls, who, operation))
     };
     guard.super_users.contains(&who.principal) || by_acls().is_some_and(|(allows, _)| allows)
+}
+
+/// Like `is_allowed`, and reports a denial.
+fn require(node: &Node, who: &Identity, key: ApiKey, operation: Operation) -> bool {
+    let is_allowed = is_allowed(node, who, operation);
+    if !is_allowed {
+        node.on_denied((who, key), operation, (Kind::Cluster, CLUSTER), true);
+    }
+    is_allowed
 }
 
 fn read<M: Message>(mut body: Reader<'_>, version: i16) -> Result<M, WireError> {
@@ -327,7 +344,7 @@ fn describe_cluster(
     who: &Identity,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if is_node(node, who) || is_allowed(node, who, Operation::Alter) {
+    if is_node(node, who) || require(node, who, ApiKey::DescribeCluster, Operation::Alter) {
         return describe::cluster(node, request);
     }
     let why =
@@ -345,26 +362,37 @@ async fn decide_any(
     body: Reader<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), WireError> {
-    let may = to_cluster(key).is_none_or(|operation| is_allowed(node, who, operation));
+    let may = || to_cluster(key).is_none_or(|operation| require(node, who, key, operation));
+    let log_change = |sentence: &str, id: i32, error_code: i16| {
+        if error_code == 0 {
+            node.info(&log_event!(sentence, controller = id, principal = who.principal, address = who.host));
+        }
+    };
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();
     match key {
-        ApiKey::DescribeQuorum if !may => {
+        ApiKey::DescribeQuorum if !may() => {
             DescribeQuorumResponse { error_code, ..Default::default() }.encode(out, version);
         }
-        ApiKey::AddRaftVoter if !may => {
+        ApiKey::AddRaftVoter if !may() => {
             AddRaftVoterResponse { error_code, ..Default::default() }.encode(out, version);
         }
-        ApiKey::RemoveRaftVoter if !may => {
+        ApiKey::RemoveRaftVoter if !may() => {
             RemoveRaftVoterResponse { error_code, ..Default::default() }.encode(out, version);
         }
         ApiKey::DescribeQuorum => {
             describe::quorum(node, &read(body, version)?).encode(out, version);
         }
         ApiKey::AddRaftVoter => {
-            voter_changes::add(node, &read(body, version)?).await.encode(out, version);
+            let request: AddRaftVoterRequest = read(body, version)?;
+            let response = voter_changes::add(node, &request).await;
+            log_change("Added a voter.", request.voter_id, response.error_code);
+            response.encode(out, version);
         }
         ApiKey::RemoveRaftVoter => {
-            voter_changes::remove(node, &read(body, version)?).await.encode(out, version);
+            let request: RemoveRaftVoterRequest = read(body, version)?;
+            let response = voter_changes::remove(node, &request).await;
+            log_change("Removed a voter.", request.voter_id, response.error_code);
+            response.encode(out, version);
         }
         ApiKey::DeleteTopics if !node.settings.deletes_topics => {
             deletion_disabled(&read(body, version)?, version).encode(out, version);

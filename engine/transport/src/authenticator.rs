@@ -63,6 +63,21 @@ pub struct Login {
     state: State,
     /// The mechanism by which it logged in, and when that ends.
     known: Option<(Mechanism, Option<Nanos>)>,
+    has_failed: bool,
+}
+
+/// The part of an authentication attempt that may be logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Attempt<'a> {
+    /// The SASL mechanism, `TLS` for a handshake, or `none` before the client has chosen one.
+    pub mechanism: &'static str,
+    /// The user that the client claimed to be.
+    pub user: Option<&'a str>,
+}
+
+impl Attempt<'_> {
+    /// A TLS handshake.
+    pub const TLS: Self = Self { mechanism: "TLS", user: None };
 }
 
 enum State {
@@ -89,7 +104,8 @@ impl Login {
     /// Starts a connection. Without `sasl`, the client need not authenticate.
     pub(crate) fn new(sasl: Option<Arc<Mechanisms>>, limits: LoginLimits, who: Identity) -> Self {
         let (opened_at, who) = (clock::now(), Arc::new(who));
-        Self { sasl, limits, opened_at, api_versions: None, who, state: State::Idle, known: None }
+        let (state, known, has_failed) = (State::Idle, None, false);
+        Self { sasl, limits, opened_at, api_versions: None, who, state, known, has_failed }
     }
 
     /// The time by which the client must have authenticated, until it has.
@@ -108,6 +124,31 @@ impl Login {
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.sasl.is_none() || self.known.is_some()
+    }
+
+    /// Whether a SASL exchange is in progress.
+    #[must_use]
+    pub fn is_authenticating(&self) -> bool {
+        matches!(self.state, State::Proving { .. })
+    }
+
+    /// Whether `on_frame` has ended the connection.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// The SASL exchange that is in progress or has failed, or else the last successful one.
+    #[must_use]
+    pub fn attempt(&self) -> Attempt<'_> {
+        let (mechanism, user) = match (&self.state, self.known) {
+            (State::Proving { proof, .. }, _) => (proof.mechanism().name(), proof.claimed_user()),
+            (State::Idle, Some((mechanism, _))) => {
+                (mechanism.name(), self.who.principal.strip_prefix("User:"))
+            }
+            (State::Idle, None) => ("none", None),
+        };
+        Attempt { mechanism, user }
     }
 
     /// Bytes of the frame at the front, as `wire::frame::frame_bytes`: who is not known may not send much.
@@ -135,6 +176,16 @@ impl Login {
     /// # Errors
     /// Why the connection is to end without an answer.
     pub fn on_frame(
+        &mut self,
+        payload: &[u8],
+        credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+    ) -> Result<Turn, String> {
+        let turn = self.decide(payload, credential);
+        self.has_failed = matches!(turn, Ok(Turn::Refused(..)) | Err(_));
+        turn
+    }
+
+    fn decide(
         &mut self,
         payload: &[u8],
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
@@ -414,6 +465,7 @@ mod tests {
             let turn = ask(&mut login, &asked, 2);
             assert!(matches!(&turn, Ok(Turn::Refused(..))), "{turn:?}");
             assert_eq!(answer::<SaslAuthenticateResponse>(&turn, 2).error_code, 58);
+            assert_eq!(login.attempt(), Attempt { mechanism: "PLAIN", user: Some("a") });
             assert!(ask(&mut login, &MetadataRequest::default(), 9).is_err());
         });
     }

@@ -2,7 +2,7 @@
 
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
-use crate::tls::server_config;
+use crate::tls::{ListenerTls, listener_tls};
 use crate::{Protocol, Reloadable, Stream};
 use auth::jaas::Login as Jaas;
 use auth::sasl_server::{Mechanism, Mechanisms};
@@ -10,7 +10,7 @@ use auth::{ANONYMOUS, Identity};
 use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
 use runtime::{clock, random, timer};
-use rustls::{ServerConfig, ServerConnection};
+use rustls::ServerConnection;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -26,7 +26,7 @@ const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 pub struct ListenerSecurity {
     /// What it speaks.
     pub protocol: Protocol,
-    tls: Option<Arc<Reloadable<ServerConfig>>>,
+    tls: Option<Arc<Reloadable<ListenerTls>>>,
     names: NameRules,
     /// What it knows of those who log in.
     sasl: Option<Arc<Mechanisms>>,
@@ -57,7 +57,7 @@ impl ListenerSecurity {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
         let sasl = protocol.has_sasl().then(|| mechanisms(properties)).transpose()?;
-        let tls = protocol.has_tls().then(|| Reloadable::new(properties, server_config));
+        let tls = protocol.has_tls().then(|| Reloadable::new(properties, listener_tls));
         Ok(Self {
             protocol,
             tls: tls.transpose()?.map(Arc::new),
@@ -75,6 +75,13 @@ impl ListenerSecurity {
         self.tls.as_ref().map(|tls| tls.reload())
     }
 
+    /// The earliest expiry in the certificate chain that the listener presents now, in seconds
+    /// since the Unix epoch. Like a handshake, this reloads a keystore that has changed.
+    #[must_use]
+    pub fn certificate_expiry_unix_seconds(&self) -> Option<i64> {
+        self.tls.as_ref()?.now(self.tell).expiry_unix_seconds
+    }
+
     /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
     ///
     /// # Errors
@@ -88,7 +95,7 @@ impl ListenerSecurity {
         let stream = match &self.tls {
             None => Stream::plain(socket),
             Some(config) => {
-                let session = ServerConnection::new(config.now(self.tell));
+                let session = ServerConnection::new(Arc::clone(&config.now(self.tell).config));
                 let session = session.map_err(|error| error.to_string())?;
                 let shaking = Stream::within_tls(socket, session.into(), Rc::clone(pool));
                 let shaken = timer::before(Some(clock::now() + HANDSHAKE_WITHIN), shaking).await;

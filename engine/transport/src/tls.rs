@@ -42,6 +42,16 @@ pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<Client
 /// # Errors
 /// The error is one line that names the setting and the remedy. It holds no key and no password.
 pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<ServerConfig>, String> {
+    listener_tls(properties).map(|tls| Arc::clone(&tls.config))
+}
+
+/// The TLS configuration of a listener, with the expiry of the certificates that it presents.
+pub(crate) struct ListenerTls {
+    pub(crate) config: Arc<ServerConfig>,
+    pub(crate) expiry_unix_seconds: Option<i64>,
+}
+
+pub(crate) fn listener_tls(properties: &Properties) -> Result<Arc<ListenerTls>, String> {
     check_store_types(properties)?;
     verifies_host_name(properties)?;
     let (provider, versions) = cipher_suites::enabled(properties, Side::Server)?;
@@ -61,9 +71,10 @@ pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<Server
             algorithms,
         })),
     };
+    let expiry_unix_seconds = identities.expiry_unix_seconds();
     let mut config = builder.with_cert_resolver(Arc::new(identities));
     config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
-    Ok(Arc::new(config))
+    Ok(Arc::new(ListenerTls { config: Arc::new(config), expiry_unix_seconds }))
 }
 
 /// Returns one line for each reason why peers will reject a listener's own certificates.

@@ -5,7 +5,7 @@ use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
 use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
 use crate::metadata::broker_settings;
-use crate::observe::logging::warning;
+use crate::observe::logging::{info, warning};
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use client::{Connection, Fetcher, fetch_snapshot};
@@ -131,11 +131,17 @@ impl MetadataListener {
         let found = found
             .ok_or_else(|| "the controller's response omits the metadata partition".to_owned())?;
         let decided = (found.error_code == 0).then_some(found.high_watermark);
+        let controller = found.current_leader.leader_id;
         self.take(connection, found).await?;
         if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
             self.member.known_as_of.set(sent_at);
             if self.member.controller_epoch.replace(self.leader_epoch) != self.leader_epoch {
                 self.member.changed.notify();
+                // A controller in this process logs the change itself.
+                if self.shard.node.controller.is_none() {
+                    let epoch = self.leader_epoch;
+                    info!("The active controller changed.", controller = controller, epoch = epoch);
+                }
             }
         }
         Ok(())

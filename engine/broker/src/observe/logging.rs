@@ -11,7 +11,6 @@ use runtime::clock::{self, Nanos};
 use runtime::thread;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write as _};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -19,8 +18,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Lines that wait to be written.
-const QUEUE_LINES: usize = 4096;
+pub(crate) use model::log_event::put_field;
+
+/// Entries that wait to be written.
+const QUEUE_ENTRIES: usize = 4096;
+/// Lines of a burst that share one entry.
+const ENTRY_LINES_MAX: u64 = 32;
 /// Lines of one cause, and one peer where there is one, that each thread writes in `QUIET`.
 const LINES_MAX: u64 = 10;
 const QUIET: Duration = Duration::from_secs(10);
@@ -126,7 +129,7 @@ static LOG: OnceLock<Log> = OnceLock::new();
 /// # Errors
 /// No thread could be started.
 pub(crate) fn start() -> Result<(), String> {
-    let (queue, lines) = sync_channel(QUEUE_LINES);
+    let (queue, lines) = sync_channel(QUEUE_ENTRIES);
     if LOG.set(Log { queue, dropped: AtomicU64::new(0) }).is_ok() {
         let spawned = thread::spawn("weir-log", None, move || write_for_ever(&lines));
         spawned.map_err(|error| format!("cannot start the thread weir-log: {error}"))?;
@@ -218,17 +221,33 @@ fn formatted(level: Level, module: &str, text: &str) -> String {
 
 /// Writes one line. `module` is a component, or a module path whose top folder is the component.
 pub fn line(level: Level, module: &str, text: &str) {
-    if !is_enabled(level) {
-        return;
+    lines(module, std::iter::once((level, text)));
+}
+
+/// Writes a burst, such as one line for each partition of a failed broker. The lines share queue
+/// entries, so that they do not overflow the queue.
+pub(crate) fn lines<'a>(module: &str, events: impl Iterator<Item = (Level, &'a str)>) {
+    let (mut entry, mut count) = (String::new(), 0);
+    for (level, text) in events.filter(|(level, _)| is_enabled(*level)) {
+        let text = formatted(level, module, text);
+        if !runtime::world::say(&text) {
+            entry.push_str(&text);
+            count += 1;
+        }
+        if count == ENTRY_LINES_MAX {
+            enqueue(std::mem::take(&mut entry), std::mem::take(&mut count));
+        }
     }
-    let text = formatted(level, module, text);
-    if runtime::world::say(&text) {
-        return;
+    if count > 0 {
+        enqueue(entry, count);
     }
+}
+
+fn enqueue(text: String, lines: u64) {
     match LOG.get() {
         Some(log) => {
             if log.queue.try_send(Entry::Line(text)).is_err() {
-                log.dropped.fetch_add(1, Ordering::Relaxed);
+                log.dropped.fetch_add(lines, Ordering::Relaxed);
             }
         }
         None => write(&text),
@@ -243,8 +262,10 @@ struct Recent {
     suppressed: Arc<AtomicU64>,
 }
 
+type Cause = (Level, &'static str, Option<IpAddr>);
+
 thread_local! {
-    static RECENT: RefCell<BTreeMap<(&'static str, Option<IpAddr>), Recent>> = const { RefCell::new(BTreeMap::new()) };
+    static RECENT: RefCell<BTreeMap<Cause, Recent>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Like `line`, but writes only the first lines of each cause and peer in ten seconds, and then the
@@ -260,14 +281,14 @@ pub(crate) fn limited(
         return;
     }
     let now = clock::now();
-    let key = (cause, peer.map(|peer| peer.ip()));
+    let key = (level, cause, peer.map(|peer| peer.ip()));
     let (count, until, lines) = RECENT.with_borrow_mut(|all| {
         if all.len() >= CAUSES_MAX {
             all.retain(|_, recent| now < recent.since + QUIET);
         }
         // Peers beyond the limit share one entry.
         let key =
-            if all.len() >= CAUSES_MAX && !all.contains_key(&key) { (cause, None) } else { key };
+            if all.len() >= CAUSES_MAX && !all.contains_key(&key) { (level, cause, None) } else { key };
         let new = || Recent { since: now, lines: 0, suppressed: Arc::default() };
         let recent = all.entry(key).or_insert_with(new);
         if now >= recent.since + QUIET {
@@ -288,18 +309,6 @@ pub(crate) fn limited(
         let burst = Suppressed { until, level, module, event: text(), lines };
         let _ = log.queue.try_send(Entry::Suppressed(burst));
     }
-}
-
-/// Appends ` key=value`. The value is quoted unless it is one plain word, so that text from a
-/// client cannot forge another field.
-pub(crate) fn put_field(text: &mut String, key: &str, value: &dyn Display) {
-    let value = value.to_string();
-    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"=\\".contains(&byte);
-    let _ = if !value.is_empty() && value.bytes().all(is_plain) {
-        write!(text, " {key}={value}")
-    } else {
-        write!(text, " {key}={value:?}")
-    };
 }
 
 /// Formats a sentence and its fields: `event!("Closed a connection.", peer = address)`.

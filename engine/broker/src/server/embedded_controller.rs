@@ -3,20 +3,18 @@
 
 use crate::config::listeners::Endpoint;
 use crate::config::{Config, ControllerConfig};
-use crate::observe::logging::{Level, limited, line};
+use crate::observe::audit::{self, CONTROLLER as COMPONENT};
+use crate::observe::logging::{Level, event, limited, line};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
 use metadata::security::SecurityMetadata;
-use quorum::{Handle, Settings};
+use quorum::{Handle, Report, Settings};
 use runtime::socket::Listener;
 use runtime::threads::{RunningThread, Threads};
 use runtime::{random, timer};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-
-/// The component of log lines from the `quorum` crate.
-const COMPONENT: &str = "controller";
 
 /// Whether it goes on is looked at so often.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -71,7 +69,23 @@ fn settings(
         tell: Arc::new(|is_warning, text| {
             line(if is_warning { Level::Warn } else { Level::Info }, COMPONENT, text)
         }),
-        complain: |text| limited(Level::Warn, COMPONENT, COMPONENT, None, || text.to_owned()),
+        report: log,
+    }
+}
+
+fn log(report: Report<'_>) {
+    match report {
+        Report::Decisions(events) => audit::decisions(events),
+        Report::Closed { peer, reason } => limited(Level::Warn, COMPONENT, COMPONENT, peer, || {
+            let address = audit::address_of(peer);
+            event!("The controller closed a connection.", address = address, reason = reason)
+        }),
+        Report::LoginFailed { listener, peer, attempt, reason } => {
+            audit::login_failed(listener, peer, attempt, reason);
+        }
+        Report::Denied { who, key, operation, resource } => {
+            audit::authorization(false, who, key, operation, resource);
+        }
     }
 }
 

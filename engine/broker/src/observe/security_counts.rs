@@ -1,0 +1,86 @@
+//! Failed authentications, denied requests and certificate expiry of all listeners of a node.
+
+use crate::observe::audit;
+use crate::observe::metrics::put_header;
+use quorum::Refusals;
+use runtime::clock;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use transport::authenticator::Attempt;
+use transport::listener_security::ListenerSecurity;
+use wire::ApiKey;
+
+/// The name and security of a listener.
+pub(crate) type NamedListener = (String, ListenerSecurity);
+
+/// The security metrics of a node. Every thread may count.
+pub(crate) struct SecurityCounts {
+    /// The broker's listeners in the order of `Node::listeners`, with their failed authentications.
+    listeners: Vec<(NamedListener, AtomicU64)>,
+    controller_listener: Option<NamedListener>,
+    /// Shared with the controller, if the node has one.
+    refusals: Arc<Refusals>,
+}
+
+impl SecurityCounts {
+    pub(crate) fn new(
+        listeners: impl Iterator<Item = NamedListener>,
+        controller: Option<(NamedListener, Arc<Refusals>)>,
+    ) -> Self {
+        let (controller_listener, refusals) = controller.unzip();
+        Self {
+            listeners: listeners.map(|listener| (listener, AtomicU64::new(0))).collect(),
+            controller_listener,
+            refusals: refusals.unwrap_or_default(),
+        }
+    }
+
+    /// Counts and logs a failed TLS handshake or SASL authentication on a broker listener.
+    pub(crate) fn on_login_failed(
+        &self,
+        listener: usize,
+        peer: Option<SocketAddr>,
+        attempt: Attempt<'_>,
+        reason: &str,
+    ) {
+        let ((name, _), failed) = &self.listeners[listener];
+        failed.fetch_add(1, Ordering::Relaxed);
+        audit::login_failed(name, peer, attempt, reason);
+    }
+
+    /// Counts a request in which at least one operation was denied.
+    pub(crate) fn on_denied(&self, key: ApiKey) {
+        self.refusals.denied.count(key);
+    }
+
+    /// Writes the metrics in Prometheus's text format.
+    pub(crate) fn put(&self, out: &mut String) {
+        let of_controller = self.controller_listener.iter();
+        let of_controller = of_controller.map(|listener| (listener, &self.refusals.failed_logins));
+        let of_broker = self.listeners.iter().map(|(listener, failed)| (listener, failed));
+        let all: Vec<_> = of_broker.chain(of_controller).collect();
+        put_header(out, "weir_logins_failed_total");
+        for ((name, _), failed) in &all {
+            let (name, failed) = (escaped(name), failed.load(Ordering::Relaxed));
+            let _ = writeln!(out, "weir_logins_failed_total{{listener=\"{name}\"}} {failed}");
+        }
+        put_header(out, "weir_requests_denied_total");
+        for (key, count) in self.refusals.denied.all() {
+            let api = key.api().name;
+            let _ = writeln!(out, "weir_requests_denied_total{{api=\"{api}\"}} {count}");
+        }
+        put_header(out, "weir_certificate_expiry_seconds");
+        for ((name, security), _) in &all {
+            if let Some(expiry) = security.certificate_expiry_unix_seconds() {
+                let (name, left) = (escaped(name), expiry - clock::unix_ms() / 1000);
+                let _ = writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
+            }
+        }
+    }
+}
+
+fn escaped(label: &str) -> String {
+    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}

@@ -1,0 +1,53 @@
+//! Counts and logs the start of a client connection, which the dispatcher never sees.
+
+use crate::observe::audit::address_of;
+use crate::observe::logging::log_at;
+use crate::shard::shard::Shard;
+use std::net::SocketAddr;
+use transport::authenticator::{Login, Turn};
+use wire::ApiKey;
+
+/// Logs a new connection at the debug level, after its TLS handshake and before SASL.
+pub(super) fn on_connected(shard: &Shard, listener: usize, peer: Option<SocketAddr>, login: &Login) {
+    log_at!(
+        Debug,
+        "Accepted a connection.",
+        principal = login.who().principal,
+        listener = shard.node.listeners[listener].name,
+        address = address_of(peer)
+    );
+}
+
+/// Records the authenticator's decision about one frame.
+pub(super) fn record(
+    shard: &Shard,
+    (listener, peer): (u16, Option<SocketAddr>),
+    login: &Login,
+    payload: &[u8],
+    turn: &Result<Turn, String>,
+) {
+    let (listener, failure) = match turn {
+        Ok(Turn::Passes) => return,
+        Ok(Turn::Answered(_)) => (usize::from(listener), None),
+        Ok(Turn::Refused(_, reason)) | Err(reason) => (usize::from(listener), Some(reason)),
+    };
+    // The unframed SASL messages that follow a handshake of version 0 count as SaslAuthenticate.
+    let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
+    if turn.is_ok() {
+        let key = if is_handshake { ApiKey::SaslHandshake } else { ApiKey::SaslAuthenticate };
+        shard.request_counts().begun(key);
+    }
+    let attempt = login.attempt();
+    match failure {
+        Some(reason) => shard.node.security.on_login_failed(listener, peer, attempt, reason),
+        None if login.is_known() && !login.is_authenticating() && !is_handshake => log_at!(
+            Debug,
+            "Authenticated a client.",
+            principal = login.who().principal,
+            mechanism = attempt.mechanism,
+            listener = shard.node.listeners[listener].name,
+            address = address_of(peer)
+        ),
+        None => {}
+    }
+}

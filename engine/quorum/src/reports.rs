@@ -1,0 +1,87 @@
+//! The events that a controller hands to the process's log, and the decisions that wait for it.
+
+use auth::Identity;
+use auth::acl::{Kind, Operation};
+use controller::Event;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use transport::authenticator::Attempt;
+use wire::ApiKey;
+
+/// An event for the log. Peers can provoke all but `Decisions`, so the receiver rate-limits those.
+pub enum Report<'a> {
+    /// Changes of the cluster metadata.
+    Decisions(&'a [Event]),
+    /// The controller closed a connection because of the peer's mistake.
+    Closed {
+        /// The peer's address.
+        peer: Option<SocketAddr>,
+        /// The mistake.
+        reason: &'a str,
+    },
+    /// A TLS handshake or a SASL authentication failed.
+    LoginFailed {
+        /// The name of the controller listener.
+        listener: &'a str,
+        /// The peer's address.
+        peer: Option<SocketAddr>,
+        /// The mechanism and the claimed user.
+        attempt: Attempt<'a>,
+        /// The cause of the failure.
+        reason: &'a str,
+    },
+    /// The authorizer denied an operation.
+    Denied {
+        /// The client, also of a forwarded request.
+        who: &'a Identity,
+        /// The API of the request.
+        key: ApiKey,
+        /// The operation that the request needs.
+        operation: Operation,
+        /// The type and name of the resource.
+        resource: (Kind, &'a str),
+    },
+}
+
+/// The events of decisions that are not committed yet, each batch with the offset after it.
+#[derive(Default)]
+pub(crate) struct Uncommitted(VecDeque<(i64, Vec<Event>)>);
+
+impl Uncommitted {
+    pub(crate) fn push(&mut self, end: i64, events: Vec<Event>) {
+        if !events.is_empty() {
+            self.0.push_back((end, events));
+        }
+    }
+
+    /// Takes the events of the records below the high watermark.
+    pub(crate) fn take_committed(&mut self, high_watermark: i64) -> Vec<Event> {
+        let count = self.0.partition_point(|(end, _)| *end <= high_watermark);
+        self.0.drain(..count).flat_map(|(_, events)| events).collect()
+    }
+
+    /// Takes all events, because this controller is no longer active. Its successor may commit
+    /// their records without logging them, so they are marked and not dropped.
+    pub(crate) fn take_in_doubt(&mut self) -> Vec<Event> {
+        let mut events = self.take_committed(i64::MAX);
+        events.iter_mut().for_each(|event| event.text.push_str(" committed=unknown"));
+        events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use controller::EventKind;
+
+    #[test]
+    fn an_event_waits_for_its_commit_or_is_marked() {
+        let event = |text: &str| vec![Event { kind: EventKind::Change, text: text.to_owned() }];
+        let mut waiting = Uncommitted::default();
+        waiting.push(5, event("One."));
+        waiting.push(8, event("Two."));
+        assert_eq!(waiting.take_committed(4), []);
+        assert_eq!(waiting.take_committed(7), event("One."));
+        assert_eq!(waiting.take_in_doubt(), event("Two. committed=unknown"));
+    }
+}

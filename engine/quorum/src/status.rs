@@ -1,0 +1,82 @@
+//! A controller's state and counters for metrics, which any thread reads without waiting.
+
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use wire::ApiKey;
+
+/// The keys of all served APIs are below this number.
+const API_KEYS: usize = 128;
+
+/// The latest state that the controller thread has published. The fields change independently.
+#[derive(Debug)]
+pub struct Status {
+    /// Whether this controller is the active one.
+    pub(crate) is_active: AtomicBool,
+    /// The ID of the active controller, or -1.
+    pub(crate) leader_id: AtomicI32,
+    /// The quorum's epoch.
+    pub epoch: AtomicI32,
+    /// The high watermark of the metadata log, or -1 while it is unknown.
+    pub high_watermark: AtomicI64,
+    /// The end offset of this controller's metadata log.
+    pub end_offset: AtomicI64,
+    /// Registered brokers that are not fenced. Valid while this controller is active.
+    pub active_brokers: AtomicU64,
+    /// Registered brokers that are fenced. Valid while this controller is active.
+    pub fenced_brokers: AtomicU64,
+    /// Partitions without a leader. Valid while this controller is active.
+    pub offline_partitions: AtomicU64,
+    /// Clean leader elections that this controller has committed.
+    pub clean_elections: AtomicU64,
+    /// Unclean leader elections that this controller has committed.
+    pub unclean_elections: AtomicU64,
+}
+
+impl Default for Status {
+    fn default() -> Self {
+        Self {
+            is_active: false.into(),
+            leader_id: (-1).into(),
+            epoch: 0.into(),
+            high_watermark: (-1).into(),
+            end_offset: 0.into(),
+            active_brokers: 0.into(),
+            fenced_brokers: 0.into(),
+            offline_partitions: 0.into(),
+            clean_elections: 0.into(),
+            unclean_elections: 0.into(),
+        }
+    }
+}
+
+/// The number of requests of each API in which the authorizer denied an operation.
+#[derive(Debug)]
+pub struct DeniedRequests([AtomicU64; API_KEYS]);
+
+impl Default for DeniedRequests {
+    fn default() -> Self {
+        Self([const { AtomicU64::new(0) }; API_KEYS])
+    }
+}
+
+impl DeniedRequests {
+    /// Counts one request.
+    pub fn count(&self, key: ApiKey) {
+        self.0[key as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The count of each API that a broker or a controller serves.
+    pub fn all(&self) -> impl Iterator<Item = (ApiKey, u64)> {
+        (0..).zip(&self.0).filter_map(|(code, count)| {
+            Some((ApiKey::of_controllers(code)?, count.load(Ordering::Relaxed)))
+        })
+    }
+}
+
+/// The refusals of a controller listener. A broker in the same process adds its own denials.
+#[derive(Debug, Default)]
+pub struct Refusals {
+    /// Failed TLS handshakes and SASL authentications on the controller listener.
+    pub failed_logins: AtomicU64,
+    /// Denied requests.
+    pub denied: DeniedRequests,
+}
