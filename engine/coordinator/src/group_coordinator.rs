@@ -8,6 +8,7 @@ use crate::consumer::patterns::Patterns;
 use crate::consumer::records::{ConsumerRecord, Key};
 use crate::group::{Group, Kind};
 use crate::log_record::LogRecord;
+use crate::rebalance_event::RebalanceEvent;
 use crate::records::{StoredRecord, offset_record};
 use crate::share::config::ShareGroupConfig;
 use crate::share::group::ShareGroup;
@@ -56,6 +57,8 @@ pub struct Effects {
     pub transactional: Vec<(Producer, LogRecord)>,
     /// Answers to joins and syncs, this step's own among them.
     pub answers: Vec<(Ticket, Answer)>,
+    /// The rebalances that have started, for the operator's log.
+    pub rebalances: Vec<RebalanceEvent>,
 }
 
 /// The groups of one partition.

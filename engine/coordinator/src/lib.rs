@@ -18,6 +18,7 @@ mod offset_commits;
 mod offsets;
 mod pending_offsets;
 mod placement;
+mod rebalance_event;
 mod records;
 mod relocation;
 mod share;
@@ -37,6 +38,7 @@ pub use group_coordinator::{Answer, CoordinatorConfig, Effects, GroupCoordinator
 pub use groups_shown::GroupFigures;
 pub use log_record::LogRecord;
 pub use placement::{legacy_partition_of_name, partition_of_name};
+pub use rebalance_event::RebalanceEvent;
 pub use records::{OffsetCommitValue, StoredRecord, read_record};
 pub use relocation::{
     CollectedNames, NameRecords, PlannedBatch, PlannedMove, StateTopic, TimedRecord, plan_move,

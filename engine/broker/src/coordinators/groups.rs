@@ -2,8 +2,9 @@
 
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::coordinators::stranded_offsets;
+use crate::observe::logging::{Level, event, line, put_field};
 use crate::shard::shard::Shard;
-use coordinator::{Answer, Effects, GroupCoordinator, Now, Ticket, Topics, read_record};
+use coordinator::{Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record};
 use metadata::image::MetadataImage;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{ErrorCode, LeaderEpoch, Marker, ProducerId, TopicId, TopicPartition};
@@ -65,7 +66,8 @@ impl Machine for GroupCoordinator {
     }
 
     fn take_effects(&mut self) -> (Records, Self::Effects) {
-        let Effects { records, transactional, answers } = Self::take_effects(self);
+        let Effects { records, transactional, answers, rebalances } = Self::take_effects(self);
+        rebalances.into_iter().for_each(log_rebalance);
         (Records { plain: records, transactional }, answers)
     }
 
@@ -96,6 +98,17 @@ impl Machine for GroupCoordinator {
             log.beside.give(id, Err(ErrorCode::CoordinatorNotAvailable));
         }
     }
+}
+
+fn log_rebalance(rebalance: RebalanceEvent) {
+    let RebalanceEvent { group, group_type, epoch, reason, member, client_reason } = rebalance;
+    let mut text = event!("A group is rebalancing.", group = group, group_type = group_type, epoch = epoch, reason = reason);
+    for (key, value) in [("member", member), ("client_reason", client_reason)] {
+        if let Some(value) = value.filter(|value| !value.is_empty()) {
+            put_field(&mut text, key, &value);
+        }
+    }
+    line(Level::Info, module_path!(), &text);
 }
 
 /// The topics that a shard sees, as coordinators ask for them.

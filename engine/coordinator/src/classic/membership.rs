@@ -3,6 +3,7 @@
 use super::group::{ClassicGroup, GROUP_BYTES_MAX, GroupState, Member, Rebalance};
 use super::refusals::{join_refused, sync_refused};
 use crate::group_coordinator::{Answer, GroupCoordinator};
+use crate::rebalance_event as reasons;
 use crate::step::{Client, Now, Ticket, Topics};
 use model::ErrorCode;
 use wire::messages::{
@@ -36,7 +37,7 @@ impl GroupCoordinator {
         topics: &dyn Topics,
         ticket: Ticket,
     ) {
-        let id = request.group_id.as_str();
+        let (id, earlier) = (request.group_id.as_str(), self.effects.rebalances.len());
         self.close_streams_group(now, id);
         if self.is_share_group(id) || self.is_streams_group(id) {
             let refused = join_refused(&request.member_id, ErrorCode::InconsistentGroupProtocol);
@@ -46,6 +47,7 @@ impl GroupCoordinator {
         if self.is_in_consumer_group(id) {
             let response = self.join_consumer_group(now, version, request, client, topics);
             self.answer_join(ticket, response);
+            self.note_client_reason(earlier, request.reason.as_deref());
             self.look_later(id);
             return;
         }
@@ -56,6 +58,7 @@ impl GroupCoordinator {
             let member_id = &request.member_id;
             self.answer_join(ticket, join_refused(member_id, error));
         }
+        self.note_client_reason(earlier, request.reason.as_deref());
         self.look_later(&request.group_id);
     }
 
@@ -220,13 +223,17 @@ impl GroupCoordinator {
         if let Some(Rebalance { initial: Some(delay), .. }) = &mut group.rebalance {
             delay.someone_came = true;
         }
-        self.prepare_rebalance(now, id);
+        self.prepare_rebalance(now, id, (reasons::JOINED, Some(member_id)));
     }
 
     /// A member joins again, perhaps with other protocols.
     fn rejoin(&mut self, now: Now, id: &str, member_id: &str, new: Member, ticket: Ticket) {
         let group = self.classic_mut(id);
         let member = group.members.get_mut(member_id).expect("checked by the caller");
+        let reason = match member.protocols == new.protocols {
+            true => reasons::LEADER_REJOINED,
+            false => reasons::SUBSCRIPTION_CHANGED,
+        };
         member.protocols = new.protocols;
         member.rebalance_timeout_ms = new.rebalance_timeout_ms;
         member.session_timeout_ms = new.session_timeout_ms;
@@ -239,7 +246,7 @@ impl GroupCoordinator {
             let response = join_refused(member_id, ErrorCode::RebalanceInProgress);
             self.answer_join(before, response);
         }
-        self.prepare_rebalance(now, id);
+        self.prepare_rebalance(now, id, (reason, Some(member_id)));
     }
 
     /// A static member comes back under a new member id: the old one is fenced. If nothing else
@@ -282,7 +289,7 @@ impl GroupCoordinator {
             let member = group.members.get_mut(new_id).expect("inserted above");
             member.awaiting_join = Some(ticket);
             self.store_renamed(id, old_id, new_id);
-            self.prepare_rebalance(now, id);
+            self.prepare_rebalance(now, id, (reasons::STATIC_MEMBER_REJOINED, Some(new_id)));
             return;
         }
         self.store(id);
@@ -337,14 +344,24 @@ impl GroupCoordinator {
         }
         let leave = |member: &LeavingMember| {
             let instance = member.group_instance_id.as_deref();
+            let earlier = self.effects.rebalances.len();
+            let error = self.leave_one(now, id, &member.member_id, instance, topics);
+            self.note_client_reason(earlier, member.reason.as_deref());
             LeftMember {
                 member_id: member.member_id.clone(),
                 group_instance_id: member.group_instance_id.clone(),
-                error_code: self.leave_one(now, id, &member.member_id, instance, topics).code(),
+                error_code: error.code(),
             }
         };
         let members = request.members.iter().map(leave).collect();
         LeaveGroupResponse { members, ..Default::default() }
+    }
+
+    /// Adds a request's reason to the rebalances that have started after the first `earlier`.
+    fn note_client_reason(&mut self, earlier: usize, reason: Option<&str>) {
+        for rebalance in &mut self.effects.rebalances[earlier..] {
+            rebalance.client_reason = reason.map(str::to_owned);
+        }
     }
 
     fn leave_one(
@@ -374,7 +391,7 @@ impl GroupCoordinator {
         if group.pending.remove(&member_id).is_some() {
             self.complete_if_all_joined(now, id);
         } else if group.members.contains_key(&member_id) {
-            self.remove_member(now, id, &member_id);
+            self.remove_member(now, id, &member_id, reasons::LEFT);
         } else {
             return ErrorCode::UnknownMemberId;
         }

@@ -4,6 +4,7 @@
 use super::group::{GroupState, InitialDelay, Member, Rebalance};
 use super::refusals::{join_refused, sync_refused};
 use crate::group_coordinator::{Answer, GroupCoordinator};
+use crate::rebalance_event::{self as reasons, Cause, RebalanceEvent};
 use crate::records::{group_record, group_value, read_group};
 use crate::step::{Now, Ticket, Topics};
 use model::ErrorCode;
@@ -153,7 +154,7 @@ impl GroupCoordinator {
         };
         let gone: Vec<String> = group.members.iter().filter_map(expired).collect();
         for member in gone {
-            self.remove_member(now, id, &member);
+            self.remove_member(now, id, &member, reasons::SESSION_EXPIRED);
         }
         let group = self.classic_mut(id);
         if group.sync_by.is_some_and(|by| by <= now.ms) {
@@ -163,7 +164,7 @@ impl GroupCoordinator {
                     |(id, m): (&String, &Member)| m.awaiting_sync.is_none().then(|| id.clone());
                 let late: Vec<String> = group.members.iter().filter_map(late).collect();
                 for member in late {
-                    self.remove_member(now, id, &member);
+                    self.remove_member(now, id, &member, reasons::SYNC_EXPIRED);
                 }
             }
         }
@@ -223,7 +224,7 @@ impl GroupCoordinator {
     }
 
     /// Asks everyone to join again, or goes on with the rebalance that is under way.
-    pub(crate) fn prepare_rebalance(&mut self, now: Now, id: &str) {
+    pub(crate) fn prepare_rebalance(&mut self, now: Now, id: &str, cause: Cause<'_>) {
         let delay = self.config.initial_rebalance_delay_ms;
         let group = self.classic_mut(id);
         let mut interrupted = Vec::new();
@@ -248,6 +249,8 @@ impl GroupCoordinator {
                 Rebalance { ends_at: now.ms + timeout, initial: None }
             });
             group.set_state(GroupState::PreparingRebalance, now.unix_ms);
+            let next = group.generation.checked_add(1).unwrap_or(1);
+            self.effects.rebalances.push(RebalanceEvent::new("classic", id, next, cause));
         }
         for ticket in interrupted {
             self.answer_sync(ticket, sync_refused(ErrorCode::RebalanceInProgress));
@@ -309,7 +312,7 @@ impl GroupCoordinator {
     }
 
     /// A member is gone.
-    pub(super) fn remove_member(&mut self, now: Now, id: &str, member_id: &str) {
+    pub(super) fn remove_member(&mut self, now: Now, id: &str, member_id: &str, reason: &'static str) {
         let group = self.classic_mut(id);
         let Some(member) = group.remove(member_id) else { return };
         let state = group.state;
@@ -320,7 +323,7 @@ impl GroupCoordinator {
             self.answer_sync(ticket, sync_refused(ErrorCode::UnknownMemberId));
         }
         match state {
-            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(now, id),
+            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(now, id, (reason, Some(member_id))),
             GroupState::PreparingRebalance => self.complete_if_all_joined(now, id),
             GroupState::Empty => {}
         }

@@ -10,6 +10,7 @@ use crate::classic::group::CONSUMER;
 use crate::classic::membership::{MEMBER_ID_REQUIRED_SINCE, protocols_of};
 use crate::classic::refusals::join_refused;
 use crate::group_coordinator::{Effects, GroupCoordinator};
+use crate::rebalance_event as reasons;
 use crate::step::{Client, Now, Topics};
 use model::ErrorCode;
 use wire::consumer_protocol::{assignment, read_subscription};
@@ -119,7 +120,7 @@ impl GroupCoordinator {
         if !group.members.contains_key(&member_id) {
             return ErrorCode::UnknownMemberId;
         }
-        self.remove_consumers(now, id, &[member_id], topics);
+        self.remove_consumers(now, id, &[member_id], reasons::LEFT, topics);
         self.look_later(id);
         ErrorCode::None
     }
@@ -186,13 +187,14 @@ impl GroupCoordinator {
         let before = group.members.get(&member_id).map(|member| &member.metadata);
         if before != Some(&metadata) {
             let wants_other = before.is_none_or(|before| before.topics != metadata.topics);
+            let reason = before.map_or(reasons::JOINED, |_| reasons::SUBSCRIPTION_CHANGED);
             if !group.has_place_for(&member_id, &metadata) {
                 return Err(refused(ErrorCode::GroupMaxSizeReached));
             }
             effects.records.push(records::member(id, &member_id, &metadata));
             group.set_metadata(&member_id, metadata);
             if wants_other {
-                group.bump(id, effects);
+                group.bump(id, (reason, Some(&member_id)), effects);
             }
         }
         group.renew_target(id, config.assignors[0], (&mut self.patterns, topics), effects);

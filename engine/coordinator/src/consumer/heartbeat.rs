@@ -8,6 +8,7 @@ use super::patterns::{Patterns, compile};
 use super::refused::{Refused, refuse};
 use super::{assignors::Assignor, records};
 use crate::group_coordinator::{Effects, GroupCoordinator};
+use crate::rebalance_event::{self as reasons, Cause, RebalanceEvent};
 use crate::step::{Client, Now, Topics};
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -181,8 +182,9 @@ impl ConsumerGroup {
     }
 
     /// A change of members or topics: the next heartbeat makes a new target assignment.
-    pub(crate) fn bump(&mut self, id: &str, effects: &mut Effects) {
+    pub(crate) fn bump(&mut self, id: &str, cause: Cause<'_>, effects: &mut Effects) {
         self.epoch = self.epoch.saturating_add(1);
+        effects.rebalances.push(RebalanceEvent::new("consumer", id, self.epoch, cause));
         effects.records.push(records::epoch(id, self.epoch, self.topics_hash));
     }
 
@@ -209,7 +211,8 @@ impl ConsumerGroup {
             effects.records.push(records::member(id, member_id, &metadata));
             self.set_metadata(member_id, metadata);
             if is_new || wants_other {
-                self.bump(id, effects);
+                let reason = if is_new { reasons::JOINED } else { reasons::SUBSCRIPTION_CHANGED };
+                self.bump(id, (reason, Some(member_id)), effects);
             }
             if wants_other && !is_new {
                 // Its target has what it does not want any more.
@@ -379,7 +382,7 @@ impl GroupCoordinator {
         };
         group.hear(asked, client, (&member_id, is_new), effects)?;
         if group.look_at_rights(now, &member_id, patterns, topics) {
-            group.bump(id, effects);
+            group.bump(id, (reasons::ACLS_CHANGED, Some(&member_id)), effects);
         }
         if group.may_assign(now) {
             group.renew_target(id, config.assignors[0], (patterns, topics), effects);
@@ -421,7 +424,7 @@ impl GroupCoordinator {
             group.set_current(member_id, current);
             group.members.get_mut(member_id).expect("looked at above").step_by = None;
         } else {
-            self.remove_consumers(now, id, &[member_id.to_owned()], topics);
+            self.remove_consumers(now, id, &[member_id.to_owned()], reasons::LEFT, topics);
         }
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_owned()),
@@ -436,6 +439,7 @@ impl GroupCoordinator {
         now: Now,
         id: &str,
         gone: &[String],
+        reason: &'static str,
         topics: &dyn Topics,
     ) {
         let group = self.groups.get_mut(id).and_then(|group| group.consumer_mut());
@@ -452,7 +456,7 @@ impl GroupCoordinator {
             return;
         }
         let group = self.groups.get_mut(id).and_then(|group| group.consumer_mut());
-        group.expect("it did not go back").bump(id, &mut self.effects);
+        group.expect("it did not go back").bump(id, (reason, Some(&gone[0])), &mut self.effects);
     }
 
     /// Groups that want topics which came, went or grew are to assign anew.
@@ -468,7 +472,7 @@ impl GroupCoordinator {
             let hash = ConsumerGroup::hash_of(&wanted, topics);
             if hash != group.topics_hash {
                 group.topics_hash = hash;
-                group.bump(id, &mut self.effects);
+                group.bump(id, (reasons::TOPICS_CHANGED, None), &mut self.effects);
             }
         }
     }
@@ -480,7 +484,9 @@ impl GroupCoordinator {
         let late = members.filter(|(_, member)| {
             member.expires_at <= now.ms || member.step_by.is_some_and(|by| by <= now.ms)
         });
+        let Some((_, first)) = late.clone().next() else { return };
+        let reason = reasons::timeout_reason(first.expires_at, now.ms);
         let late: Vec<String> = late.map(|(member_id, _)| member_id.clone()).collect();
-        self.remove_consumers(now, id, &late, topics);
+        self.remove_consumers(now, id, &late, reason, topics);
     }
 }

@@ -7,6 +7,7 @@ use super::refused::Refused;
 use crate::classic::group::{CONSUMER, ClassicGroup, GroupState, Member as OldMember};
 use crate::group::{Group, Kind};
 use crate::group_coordinator::GroupCoordinator;
+use crate::rebalance_event as reasons;
 use crate::step::{Now, Topics};
 use model::{ErrorCode, GroupId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +89,7 @@ impl GroupCoordinator {
         group.kind = Kind::Classic(Box::new(classic));
         self.store(id);
         if !self.classic(id).members.is_empty() {
-            self.prepare_rebalance(now, id);
+            self.prepare_rebalance(now, id, (reasons::DOWNGRADED, None));
         }
         true
     }

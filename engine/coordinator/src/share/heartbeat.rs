@@ -9,6 +9,7 @@ use crate::consumer::partitions::Partitions;
 use crate::consumer::refused::{Refused, refuse};
 use crate::group::{Group, Kind};
 use crate::group_coordinator::GroupCoordinator;
+use crate::rebalance_event::{self as reasons, Cause, RebalanceEvent};
 use crate::step::{Client, Now, Topics};
 use model::{ErrorCode, GroupId};
 use std::collections::BTreeSet;
@@ -103,10 +104,11 @@ impl ShareGroup {
     }
 
     /// A change of members or topics: the next heartbeat makes a new target assignment.
-    fn bump(&mut self, id: &str, topics: &dyn Topics, records: &mut Vec<crate::LogRecord>) {
+    fn bump(&mut self, id: &str, cause: Cause<'_>, topics: &dyn Topics, records: &mut Vec<crate::LogRecord>) -> RebalanceEvent {
         self.epoch = self.epoch.saturating_add(1);
         self.topics_hash = self.hash_now(topics);
         records.push(records::epoch(id, self.epoch, self.topics_hash));
+        RebalanceEvent::new("share", id, self.epoch, cause)
     }
 
     /// Makes the target assignment, if members or topics changed since the last.
@@ -293,9 +295,8 @@ impl GroupCoordinator {
             records.push(records::member(id, member_id, &metadata));
             member.metadata = metadata;
         }
-        if is_new || wants_other {
-            group.bump(id, topics, &mut records);
-        }
+        let cause = (if is_new { reasons::JOINED } else { reasons::SUBSCRIPTION_CHANGED }, Some(member_id));
+        let rebalance = (is_new || wants_other).then(|| group.bump(id, cause, topics, &mut records));
         group.renew_target(id, topics, &mut records);
         let (epoch, target) = (group.assignment_epoch, group.target_of(member_id).clone());
         let member = group.members.get_mut(member_id).expect("put in above");
@@ -315,6 +316,7 @@ impl GroupCoordinator {
             ..Default::default()
         };
         self.effects.records.extend(records);
+        self.effects.rebalances.extend(rebalance);
         Ok(answer)
     }
 
@@ -327,7 +329,7 @@ impl GroupCoordinator {
         let now = Now { ms: 0, unix_ms: 0 };
         let group = self.open_share_group(now, id, false)?;
         group.check_epoch(member_id, JOINS)?;
-        self.remove_share_members(id, &[member_id.to_owned()], topics);
+        self.remove_share_members(id, &[member_id.to_owned()], reasons::LEFT, topics);
         Ok(ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_owned()),
             member_epoch: LEAVES,
@@ -336,7 +338,7 @@ impl GroupCoordinator {
     }
 
     /// Members are gone; the others share what they had with their next heartbeats.
-    fn remove_share_members(&mut self, id: &str, gone: &[String], topics: &dyn Topics) {
+    fn remove_share_members(&mut self, id: &str, gone: &[String], reason: &'static str, topics: &dyn Topics) {
         let Some(Kind::Share(group)) = self.groups.get_mut(id).map(|group| &mut group.kind) else {
             return;
         };
@@ -344,8 +346,9 @@ impl GroupCoordinator {
             group.remove(member_id);
             self.effects.records.extend(records::ends_of_member(id, member_id));
         }
-        if !gone.is_empty() {
-            group.bump(id, topics, &mut self.effects.records);
+        if let Some(first) = gone.first() {
+            let rebalance = group.bump(id, (reason, Some(first)), topics, &mut self.effects.records);
+            self.effects.rebalances.push(rebalance);
         }
     }
 
@@ -354,7 +357,7 @@ impl GroupCoordinator {
         let Some(Kind::Share(group)) = self.groups.get(id).map(|group| &group.kind) else { return };
         let silent = group.members.iter().filter(|(_, member)| member.expires_at <= now.ms);
         let silent: Vec<String> = silent.map(|(member_id, _)| member_id.clone()).collect();
-        self.remove_share_members(id, &silent, topics);
+        self.remove_share_members(id, &silent, reasons::SESSION_EXPIRED, topics);
     }
 
     /// Topics came, went or grew: groups that want them are to assign anew, and know of no state of those that went.
@@ -367,7 +370,9 @@ impl GroupCoordinator {
                 self.effects.records.push(records::with_state(id, &group.with_state));
             }
             if !group.members.is_empty() && group.hash_now(topics) != group.topics_hash {
-                group.bump(id, topics, &mut self.effects.records);
+                let cause = (reasons::TOPICS_CHANGED, None);
+                let rebalance = group.bump(id, cause, topics, &mut self.effects.records);
+                self.effects.rebalances.push(rebalance);
             }
         }
     }

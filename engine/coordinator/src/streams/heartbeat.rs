@@ -16,6 +16,7 @@ use crate::consumer::partitions::are;
 use crate::consumer::refused::{Refused, refuse};
 use crate::group::{Group, Kind};
 use crate::group_coordinator::GroupCoordinator;
+use crate::rebalance_event::{self as reasons, Cause, RebalanceEvent};
 use crate::step::{Client, Now, Topics};
 use model::{ErrorCode, GroupId};
 use std::collections::BTreeMap;
@@ -142,15 +143,15 @@ impl StreamsGroup {
         Ok(true)
     }
 
-    /// Puts a member in, or what it says of itself anew, with the application that it brings. Returns its id, and whether
-    /// tasks are to be assigned anew for it. Who is refused changes nothing.
+    /// Puts a member in, or what it says of itself anew, with the application that it brings. Returns its id, and the reason
+    /// for a rebalance if it causes one. Who is refused changes nothing.
     fn take_in(
         &mut self,
         asked: &StreamsGroupHeartbeatRequest,
         client: &Client,
         size_max: usize,
         records: &mut Vec<LogRecord>,
-    ) -> Result<(String, bool), Refused> {
+    ) -> Result<(String, Option<&'static str>), Refused> {
         let id = asked.group_id.as_str();
         let who = self.admit(asked, size_max)?;
         let (Who::Member(known) | Who::New(known) | Who::Replaces { old: known, .. }) = &who;
@@ -182,7 +183,8 @@ impl StreamsGroup {
             records.push(records::member(id, &member_id, &metadata));
             self.set_metadata(&member_id, metadata);
         }
-        Ok((member_id, is_new || changes_topology || is_elsewhere))
+        let changed = (changes_topology || is_elsewhere).then_some(reasons::TOPOLOGY_CHANGED);
+        Ok((member_id, is_new.then_some(reasons::JOINED).or(changed)))
     }
 
     /// Looks at what the application needs, if that is not known. True if it can work now and could not before, or the
@@ -199,10 +201,11 @@ impl StreamsGroup {
     }
 
     /// A change of members, application, topics or settings: the next heartbeat makes a new target assignment.
-    fn bump(&mut self, id: &str, topics: &dyn Topics, records: &mut Vec<LogRecord>) {
+    fn bump(&mut self, id: &str, cause: Cause<'_>, topics: &dyn Topics, records: &mut Vec<LogRecord>) -> RebalanceEvent {
         self.epoch = self.epoch.saturating_add(1);
         self.topics_hash = self.hash_now(topics);
         records.push(self.epoch_record(id));
+        RebalanceEvent::new("streams", id, self.epoch, cause)
     }
 
     /// Makes the target assignment, if something changed since the last and nobody is waited for.
@@ -347,22 +350,23 @@ impl GroupCoordinator {
         if asked.member_epoch == JOINS {
             self.open_streams_group(now, id)?;
         }
-        let mut records = Vec::new();
+        let (mut records, mut rebalances) = (Vec::new(), Vec::new());
         let group = self.streams_group_mut(id)?;
         if group.members.is_empty() && config.initial_rebalance_delay_ms > 0 {
             group.waits_until = Some(now.ms + config.initial_rebalance_delay_ms);
         }
-        let (member_id, mut is_other) =
+        let (member_id, of_member) =
             group.take_in(asked, client, config.size_max, &mut records)?;
-        is_other |= group.look_at_topics(topics);
+        let of_topics = group.look_at_topics(topics).then_some((reasons::TOPICS_CHANGED, None));
         let copies = BTreeMap::from([(
             "num.standby.replicas".to_owned(),
             config.standby_replicas.to_string(),
         )]);
-        is_other |= group.copies != copies;
+        let of_settings = (group.copies != copies).then_some((reasons::STANDBYS_CHANGED, None));
         group.copies = copies;
-        if is_other {
-            group.bump(id, topics, &mut records);
+        let of_member = of_member.map(|reason| (reason, Some(member_id.as_str())));
+        if let Some(cause) = of_member.or(of_topics).or(of_settings) {
+            rebalances.push(group.bump(id, cause, topics, &mut records));
         }
         if asked.shutdown_application {
             group.stopped_by.get_or_insert_with(|| member_id.clone());
@@ -374,7 +378,8 @@ impl GroupCoordinator {
             && !group.other_targets(&config).is_empty()
         {
             // A copy is far enough to take over.
-            group.bump(id, topics, &mut records);
+            let cause = (reasons::WARMED_UP, Some(member_id.as_str()));
+            rebalances.push(group.bump(id, cause, topics, &mut records));
         }
         let waits_ms = group.waits_until.map_or(0, |until| until.saturating_sub(now.ms));
         group.renew_target(id, &config, waits_ms > 0, &mut records);
@@ -389,6 +394,7 @@ impl GroupCoordinator {
         let answer = group.answer(asked, &member_id, has_other, waits_ms, &config, topics);
         let to_create = group.plan.iter().flat_map(|plan| plan.to_create.clone()).collect();
         self.effects.records.extend(records);
+        self.effects.rebalances.extend(rebalances);
         Ok((answer, to_create))
     }
 
@@ -415,7 +421,7 @@ impl GroupCoordinator {
             group.members.get_mut(member_id).expect("looked at above").step_by = None;
             self.effects.records.push(record);
         } else {
-            self.remove_streams_members(now, id, &[member_id.to_owned()], topics);
+            self.remove_streams_members(now, id, &[member_id.to_owned()], reasons::LEFT, topics);
         }
         Ok(StreamsGroupHeartbeatResponse {
             member_id: member_id.to_owned(),
@@ -425,7 +431,7 @@ impl GroupCoordinator {
     }
 
     /// Members are gone; the others share what they had with their next heartbeats.
-    fn remove_streams_members(&mut self, now: Now, id: &str, gone: &[String], topics: &dyn Topics) {
+    fn remove_streams_members(&mut self, now: Now, id: &str, gone: &[String], reason: &'static str, topics: &dyn Topics) {
         let Ok(group) = self.streams_group_mut(id) else { return };
         let mut records = Vec::new();
         for member_id in gone {
@@ -437,8 +443,9 @@ impl GroupCoordinator {
         if group.members.is_empty() {
             group.empty_since = now.unix_ms;
         }
-        if !gone.is_empty() {
-            group.bump(id, topics, &mut records);
+        if let Some(first) = gone.first() {
+            let rebalance = group.bump(id, (reason, Some(first)), topics, &mut records);
+            self.effects.rebalances.push(rebalance);
         }
         self.effects.records.extend(records);
     }
@@ -449,8 +456,10 @@ impl GroupCoordinator {
         let late = group.members.iter().filter(|(_, member)| {
             member.expires_at <= now.ms || member.step_by.is_some_and(|by| by <= now.ms)
         });
+        let first = late.clone().next();
+        let reason = reasons::timeout_reason(first.map_or(0, |(_, one)| one.expires_at), now.ms);
         let late: Vec<String> = late.map(|(member_id, _)| member_id.clone()).collect();
-        self.remove_streams_members(now, id, &late, topics);
+        self.remove_streams_members(now, id, &late, reason, topics);
     }
 
     /// Topics came, went or grew: applications that need them are to be looked at again.
@@ -463,7 +472,9 @@ impl GroupCoordinator {
             group.plan = None;
             if !group.members.is_empty() {
                 group.look_at_topics(topics);
-                group.bump(id, topics, &mut self.effects.records);
+                let cause = (reasons::TOPICS_CHANGED, None);
+                let rebalance = group.bump(id, cause, topics, &mut self.effects.records);
+                self.effects.rebalances.push(rebalance);
             }
         }
     }
