@@ -1,8 +1,11 @@
 //! Authorization of requests: checks Kafka's operations on resources against the cluster's ACLs.
 //!
-//! Without a configured authorizer, every operation is allowed.
+//! Without a configured authorizer, every operation is allowed. A denial is logged and counted.
+//! Checks that only filter a listing, or that have an alternative, use `may_*` and report nothing.
 
 use crate::network::request::{Request, RequestPrincipal};
+use crate::observe::audit;
+use crate::observe::logging::{self, Level};
 use auth::acl::{CLUSTER, Kind, Operation};
 use controller::requests::ControllerRequest;
 use metadata::authorization::{Permits, Withheld};
@@ -10,7 +13,10 @@ use metadata::image::MetadataImage;
 use metadata::security::SecurityMetadata;
 use model::{ErrorCode, TopicRef};
 use std::collections::BTreeSet;
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use wire::ApiKey;
 
 /// What can be done to a topic, a group and the cluster (KIP-430).
 const TO_TOPICS: [Operation; 8] = [
@@ -48,16 +54,30 @@ pub(crate) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
 }
 
 /// The permissions of one request's principal. All checks use the same snapshot of the ACLs.
-#[derive(Clone)]
 pub(crate) struct Authorizer {
     /// `None`: everything.
     looked_up: Option<(Arc<RequestPrincipal>, Arc<SecurityMetadata>)>,
+    api_key: i16,
+    /// A hash of the last denied operation, or 0 before the first. A handler may repeat one check
+    /// for each partition of a topic.
+    last_denied: AtomicU64,
+}
+
+impl Clone for Authorizer {
+    fn clone(&self) -> Self {
+        let last_denied = self.last_denied.load(Ordering::Relaxed).into();
+        Self { looked_up: self.looked_up.clone(), api_key: self.api_key, last_denied }
+    }
 }
 
 impl Authorizer {
     pub(crate) fn of(request: &Request, image: impl FnOnce() -> Arc<MetadataImage>) -> Self {
         let asker = request.asker.as_ref().filter(|asker| asker.guard.is_some());
-        Self { looked_up: asker.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))) }
+        Self {
+            looked_up: asker.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))),
+            api_key: request.payload.first_chunk().map_or(-1, |code| i16::from_be_bytes(*code)),
+            last_denied: AtomicU64::new(0),
+        }
     }
 
     /// Whether there is anything that somebody may not.
@@ -71,8 +91,47 @@ impl Authorizer {
         guard.allows(&known.acls, &asker.who, operation, (kind, name))
     }
 
+    /// Like `may`, and reports the decision.
+    fn require(&self, operation: Operation, kind: Kind, name: &str) -> bool {
+        let is_allowed = self.may(operation, kind, name);
+        if self.are_bounded() && (!is_allowed || logging::is_enabled(Level::Debug)) {
+            self.report(is_allowed, operation, kind, name);
+        }
+        is_allowed
+    }
+
+    #[cold]
+    fn report(&self, is_allowed: bool, operation: Operation, kind: Kind, name: &str) {
+        let Some((asker, _)) = &self.looked_up else { return };
+        let Some(key) = ApiKey::from_code(self.api_key) else { return };
+        if !is_allowed {
+            let hash = rustc_hash::FxBuildHasher.hash_one((operation.number(), kind.number(), name)) | 1;
+            match self.last_denied.swap(hash, Ordering::Relaxed) {
+                0 => asker.counts.on_denied(key),
+                last if last == hash => return,
+                _ => {}
+            }
+        }
+        audit::authorization(is_allowed, &asker.who, key, operation, (kind, name));
+    }
+
+    /// Whether a listing may include this topic.
+    pub(crate) fn may_describe_topic(&self, name: &str) -> bool {
+        self.may(Operation::Describe, Kind::Topic, name)
+    }
+
+    /// Whether a listing may include this group or transactional ID.
+    pub(crate) fn may_describe(&self, kind: Kind, name: &str) -> bool {
+        self.may(Operation::Describe, kind, name)
+    }
+
+    /// Whether the principal has a cluster permission that replaces another check.
+    pub(crate) fn may_on_cluster(&self, operation: Operation) -> bool {
+        self.may(operation, Kind::Cluster, CLUSTER)
+    }
+
     pub(crate) fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
-        allowed(self.may(operation, Kind::Topic, name), ErrorCode::TopicAuthorizationFailed)
+        allowed(self.require(operation, Kind::Topic, name), ErrorCode::TopicAuthorizationFailed)
     }
 
     /// Whether it may know of all these topics.
@@ -85,21 +144,21 @@ impl Authorizer {
     }
 
     pub(crate) fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
-        allowed(self.may(operation, Kind::Group, id), ErrorCode::GroupAuthorizationFailed)
+        allowed(self.require(operation, Kind::Group, id), ErrorCode::GroupAuthorizationFailed)
     }
 
     pub(crate) fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        allowed(self.may(operation, Kind::Cluster, CLUSTER), ErrorCode::ClusterAuthorizationFailed)
+        allowed(self.require(operation, Kind::Cluster, CLUSTER), ErrorCode::ClusterAuthorizationFailed)
     }
 
     pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
         let error = ErrorCode::TransactionalIdAuthorizationFailed;
-        allowed(self.may(operation, Kind::TransactionalId, id), error)
+        allowed(self.require(operation, Kind::TransactionalId, id), error)
     }
 
     /// Whether it may make a topic of this name: such, or any.
     pub(crate) fn create_topic(&self, name: &str) -> Result<(), ErrorCode> {
-        self.cluster(Operation::Create).or_else(|_| self.topic(Operation::Create, name))
+        if self.may_on_cluster(Operation::Create) { Ok(()) } else { self.topic(Operation::Create, name) }
     }
 
     /// Whether there is a topic that it may write to: who writes nowhere needs no producer id.
@@ -126,9 +185,13 @@ impl Authorizer {
         for topic in topics.filter_map(|topic| image.named(topic)) {
             // Its partitions come one after the other.
             if last.replace(topic.id) != Some(topic.id)
-                && self.topic(operation, &topic.name).is_err()
             {
-                hidden.insert(topic.id);
+                // `why_unseen` reports a denial, when the response needs the error.
+                if !self.may(operation, Kind::Topic, &topic.name) {
+                    hidden.insert(topic.id);
+                } else if logging::is_enabled(Level::Debug) {
+                    self.report(true, operation, Kind::Topic, &topic.name);
+                }
             }
         }
         if hidden.is_empty() { image } else { Arc::new(image.without(&hidden)) }
@@ -182,7 +245,8 @@ impl Authorizer {
         let may = |operation, kind, name: &str| self.may(operation, kind, name);
         let name_of = |id| image.by_id.get(&id).map(|topic| topic.name.to_string());
         let is_there = |name: &str| image.topic(name).is_some();
-        asked.withhold(&Permits { may: &may, name_of: &name_of, is_there: &is_there })
+        let on_denied = |operation, kind, name: &str| self.report(false, operation, kind, name);
+        asked.withhold(&Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there })
     }
 
     /// What it may do to a topic, as bits by Kafka's numbers.
@@ -197,7 +261,7 @@ impl Authorizer {
 
     /// The same to the cluster; nothing is told to who may not see it.
     pub(crate) fn to_cluster(&self) -> i32 {
-        let sees = self.cluster(Operation::Describe).is_ok();
+        let sees = self.may_on_cluster(Operation::Describe);
         if sees { self.bits(&TO_CLUSTER, Kind::Cluster, CLUSTER) } else { 0 }
     }
 

@@ -17,13 +17,12 @@ pub(crate) fn on_cluster(
     request: &Request,
 ) -> Result<Option<Outcome>, WireError> {
     let Some(operation) = to_cluster(key) else { return Ok(None) };
-    let Err(error) = topics.authorizer(request).cluster(operation) else { return Ok(None) };
+    let authorizer = topics.authorizer(request);
     // An administrator aborts a hanging transaction with this request.
-    if key == ApiKey::WriteTxnMarkers
-        && topics.authorizer(request).cluster(Operation::Alter).is_ok()
-    {
+    if key == ApiKey::WriteTxnMarkers && authorizer.may_on_cluster(Operation::Alter) {
         return Ok(None);
     }
+    let Err(error) = authorizer.cluster(operation) else { return Ok(None) };
     let (error_code, to) = (error.code(), request.response_to());
     macro_rules! top {
         ($answer:ident) => {

@@ -2,7 +2,9 @@
 
 use crate::api::context::{Groups, Shares};
 use crate::metadata::named::each_once;
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use wire::WireError;
@@ -31,6 +33,9 @@ pub(crate) async fn handle(
         let group = group_id.clone();
         let deleted = groups.step(&group_id, move |_, c, _| c.delete_group(&group)).await;
         let error_code = deleted.unwrap_or_else(|error| error).code();
+        if error_code == 0 {
+            admin_change(request, event!("Deleted a group.", group = group_id));
+        }
         results.push(DeletableGroupResult { group_id, error_code });
     }
     Ok(DeleteGroupsResponse { results, ..Default::default() })

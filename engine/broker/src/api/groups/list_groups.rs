@@ -3,7 +3,7 @@
 use crate::api::context::Groups;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
-use auth::acl::Operation;
+use auth::acl::{Kind, Operation};
 use wire::WireError;
 use wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
@@ -25,8 +25,8 @@ pub(crate) async fn handle(
         }
     }
     let authorizer = groups.authorizer(request);
-    if authorizer.cluster(Operation::Describe).is_err() {
-        response.groups.retain(|one| authorizer.group(Operation::Describe, &one.group_id).is_ok());
+    if !authorizer.may_on_cluster(Operation::Describe) {
+        response.groups.retain(|one| authorizer.may_describe(Kind::Group, &one.group_id));
     }
     response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
     Ok(response)

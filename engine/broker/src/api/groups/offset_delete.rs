@@ -1,10 +1,13 @@
 //! OffsetDelete 0 (KIP-496).
 
 use crate::api::context::Groups;
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use model::ErrorCode;
+use model::log_event::list;
 use wire::WireError;
 use wire::messages::{
     OffsetDeletePartition, OffsetDeletePartitionResponse, OffsetDeleteRequest,
@@ -33,6 +36,14 @@ pub(crate) async fn handle(
         error_code: error.code(),
         ..Default::default()
     });
+    for topic in &response.topics {
+        let deleted = topic.partitions.iter().filter(|one| one.error_code == 0);
+        let indexes: Vec<i32> = deleted.map(|one| one.partition_index).collect();
+        if !indexes.is_empty() {
+            let text = event!("Deleted committed offsets.", group = group, topic = topic.name, partitions = list(&indexes));
+            admin_change(request, text);
+        }
+    }
     let refused = |(topic, error): (OffsetDeleteTopic, ErrorCode)| {
         let partition = |one: &OffsetDeletePartition| OffsetDeletePartitionResponse {
             partition_index: one.partition_index,

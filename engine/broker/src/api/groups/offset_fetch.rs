@@ -135,7 +135,7 @@ async fn fetch(
     match found {
         Ok(mut topics) => {
             // Who asks for all is told of what it may see.
-            topics.retain(|topic| sees(authorizer, &topic.name).is_ok());
+            topics.retain(|topic| authorizer.may_describe_topic(&topic.name));
             for (topic, error) in hidden {
                 topics.extend(refused(vec![topic], error.code()));
             }

@@ -1,0 +1,58 @@
+//! Log lines about a request's effect that name its principal and address.
+//!
+//! Changes of the cluster metadata are logged by the controller instead.
+
+use crate::network::request::Request;
+use crate::observe::logging::{Level, event, limited, line, put_field};
+use metadata::image::MetadataImage;
+use model::{ErrorCode, TopicRef};
+use wire::produce::{ProduceRequest, ProduceResult};
+
+fn with_requester(mut text: String, request: &Request) -> String {
+    let who = request.identity();
+    put_field(&mut text, "principal", &who.principal);
+    put_field(&mut text, "address", &who.host);
+    text
+}
+
+/// Logs a change that an administrator's request has made. `text` comes from `event!`.
+pub(crate) fn admin_change(request: &Request, text: String) {
+    line(Level::Info, module_path!(), &with_requester(text, request));
+}
+
+/// Logs the first rejected partition of each topic and error. The rate limit is per error and
+/// address, and a suppressed line allocates nothing.
+#[cold]
+pub(crate) fn rejected_produce(
+    request: &Request,
+    image: &MetadataImage,
+    produce: &ProduceRequest<'_>,
+    results: &[ProduceResult],
+) {
+    let mut previous = None;
+    for (partition, result) in produce.partitions().zip(results) {
+        let (topic, error) = (partition.topic, result.error);
+        if error == ErrorCode::None || previous.replace((topic, error)) == Some((topic, error)) {
+            continue;
+        }
+        // Every leader change causes this error, and clients recover by themselves.
+        let is_routine = error == ErrorCode::NotLeaderOrFollower;
+        let level = if is_routine { Level::Debug } else { Level::Warn };
+        limited(level, module_path!(), error.meaning(), request.peer, || {
+            let name = match (image.named(topic), topic) {
+                (Some(known), _) => known.name.to_string(),
+                (None, TopicRef::Name(name)) => name.to_owned(),
+                (None, TopicRef::Id(id)) => id.to_string(),
+            };
+            let text = event!(
+                "Rejected a produce request.",
+                topic = name,
+                partition = format!("{name}-{}", partition.partition),
+                error = error.name(),
+                reason = result.message.unwrap_or(error.meaning()),
+                client_id = request.client().id
+            );
+            with_requester(text, request)
+        });
+    }
+}
