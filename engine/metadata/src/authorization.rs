@@ -27,6 +27,8 @@ pub const NO_AUTHORIZER: &str = "no authorizer is configured; set authorizer.cla
 pub struct Permits<'p> {
     /// Whether somebody may do something with a thing.
     pub may: &'p dyn Fn(Operation, Kind, &str) -> bool,
+    /// Reports an operation that the request needs and that is denied.
+    pub on_denied: &'p dyn Fn(Operation, Kind, &str),
     /// The name of a topic.
     pub name_of: &'p dyn Fn(TopicId) -> Option<String>,
     /// Whether there is a topic of this name.
@@ -34,6 +36,15 @@ pub struct Permits<'p> {
 }
 
 impl Permits<'_> {
+    /// Like `may`, and reports a denial.
+    pub fn require(&self, operation: Operation, kind: Kind, name: &str) -> bool {
+        let is_allowed = (self.may)(operation, kind, name);
+        if !is_allowed {
+            (self.on_denied)(operation, kind, name);
+        }
+        is_allowed
+    }
+
     fn may_to_cluster(&self, operation: Operation) -> bool {
         (self.may)(operation, Kind::Cluster, CLUSTER)
     }
@@ -48,7 +59,7 @@ impl Permits<'_> {
             // There is nothing of this type.
             _ => return None,
         };
-        (!(self.may)(Operation::AlterConfigs, kind, name)).then_some(error)
+        (!self.require(Operation::AlterConfigs, kind, name)).then_some(error)
     }
 }
 
@@ -139,7 +150,7 @@ impl InParts for CreateTopicsRequest {
             (ErrorCode::TopicAuthorizationFailed, permits.may_to_cluster(Operation::Create));
         let name = |topic: &CreatableTopic| topic.name.clone();
         let topics = take_out(&mut self.topics, name, |topic| {
-            let may = may_all || (permits.may)(Operation::Create, Kind::Topic, &topic.name);
+            let may = may_all || permits.require(Operation::Create, Kind::Topic, &topic.name);
             (!may).then(|| CreatableTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),
@@ -180,7 +191,7 @@ impl InParts for DeleteTopicsRequest {
             if may(Operation::Describe) && !(permits.is_there)(&called) {
                 return None;
             }
-            (!may(Operation::Delete)).then(|| DeletableTopicResult {
+            (!permits.require(Operation::Delete, Kind::Topic, &called)).then(|| DeletableTopicResult {
                 // By its id alone nobody learns what a topic is called.
                 name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
                 topic_id,
@@ -211,7 +222,7 @@ impl InParts for CreatePartitionsRequest {
         let error = ErrorCode::TopicAuthorizationFailed;
         let name = |topic: &CreatePartitionsTopic| topic.name.clone();
         let results = take_out(&mut self.topics, name, |topic| {
-            let may = (permits.may)(Operation::Alter, Kind::Topic, &topic.name);
+            let may = permits.require(Operation::Alter, Kind::Topic, &topic.name);
             (!may).then(|| CreatePartitionsTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),
@@ -280,7 +291,7 @@ mod tests {
         let name_of =
             |id| named.iter().find(|(known, _)| *known == id).map(|(_, name)| (*name).to_owned());
         let is_there = |name: &str| name != "gone";
-        let permits = Permits { may: &may, name_of: &name_of, is_there: &is_there };
+        let permits = Permits { may: &may, on_denied: &|_, _, _| (), name_of: &name_of, is_there: &is_there };
         let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
         let mut asked =
             CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };

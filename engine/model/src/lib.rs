@@ -12,6 +12,7 @@ pub mod crc32c;
 pub mod error_code;
 pub mod ids;
 pub mod limits;
+pub mod log_event;
 pub mod marker;
 pub mod offset;
 pub mod record;

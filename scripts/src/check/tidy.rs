@@ -22,7 +22,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/metadata", &["model", "partition", "wire", "auth"]),
     ("engine/coordinator", &["model", "wire"]),
     ("engine/raft", &[]),
-    ("engine/controller", &["model", "metadata", "wire"]),
+    ("engine/controller", &["model", "metadata", "wire", "auth"]),
     ("engine/client", &["model", "runtime", "wire", "auth", "transport", "properties"]),
     (
         "engine/quorum",

@@ -101,8 +101,8 @@ impl<'a> Topics<'a> {
     }
 
     /// Has the controller of this standalone broker decide an authorized request.
-    pub(crate) async fn decide<R: ControllerRequest>(self, request: R) -> R::Response {
-        standalone_controller::decide(self.0, request).await
+    pub(crate) async fn decide<R: ControllerRequest>(self, request: R, client: auth::Identity) -> R::Response {
+        standalone_controller::decide(self.0, request, Some(client)).await
     }
 }
 

@@ -4,8 +4,10 @@
 //! failure discards the state, and the next request rebuilds it from the catalog.
 
 use crate::metadata::{catalog_records, catalog_writer};
+use crate::observe::audit;
 use crate::partitions::hosted_partition::ONLY_COPIES;
 use crate::shard::shard::Shard;
+use auth::Identity;
 use controller::requests::{ControllerRequest, QuorumView};
 use controller::state::State;
 use controller::{Controller, Defaults};
@@ -17,12 +19,14 @@ use wire::messages::{CreatableTopic, CreatableTopicConfig};
 use wire::metadata_records::MetadataRecord;
 
 /// Decides a request. When this returns, its changes are durable and visible on every shard.
-pub(crate) async fn decide<R: ControllerRequest>(shard: &Rc<Shard>, request: R) -> R::Response {
+pub(crate) async fn decide<R: ControllerRequest>(shard: &Rc<Shard>, request: R, client: Option<Identity>) -> R::Response {
     let on_first_shard = |shard: Rc<Shard>| async move {
         let (mut slice, mut response) = (Slice::begin(), None);
         let decision = async |controller: &mut Controller| {
             let mut rest = async || slice.rest().await;
+            controller.set_requester(client.as_ref());
             response = Some(request.decide(controller, &QuorumView::default(), &mut rest).await);
+            controller.set_requester(None);
         };
         if let Err((error, why)) = transact(&shard, decision).await {
             let Some(response) = &mut response else { return request.rejected(error, Some(&why)) };
@@ -70,6 +74,7 @@ async fn transact(
     };
     decision(&mut controller).await;
     store(shard, &controller.take_written()).await?;
+    audit::decisions(&controller.take_events());
     catalogue.controller.set(Some(controller));
     Ok(())
 }

@@ -32,7 +32,7 @@ pub(crate) async fn create_for_client(
         return results.filter_map(|(name, result)| Some((name, result.err()?))).collect();
     }
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let results = standalone_controller::decide(shard, request).await.topics.into_iter();
+    let results = standalone_controller::decide(shard, request, None).await.topics.into_iter();
     let failures = results.filter_map(|result| match ErrorCode::from_code(result.error_code) {
         ErrorCode::None | ErrorCode::TopicAlreadyExists => None,
         error => Some((result.name, (error, result.error_message.unwrap_or_default()))),

@@ -1,7 +1,9 @@
 //! A request as its connection read it.
 
-use auth::Identity;
+use crate::observe::audit::address_of;
+use crate::observe::security_counts::SecurityCounts;
 use auth::authorizer::StandardAuthorizer;
+use auth::{ANONYMOUS, Identity};
 use runtime::buffer::SharedBytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ pub(crate) struct RequestPrincipal {
     pub(crate) who: Arc<Identity>,
     /// Whether its rights are looked at.
     pub(crate) guard: Option<Arc<StandardAuthorizer>>,
+    pub(crate) counts: Arc<SecurityCounts>,
 }
 
 /// What a response needs of its request.
@@ -42,6 +45,12 @@ impl Request {
     /// What its response needs of it.
     pub(crate) fn response_to(&self) -> ResponseTo {
         ResponseTo { version: self.version, correlation_id: self.correlation_id }
+    }
+
+    /// The client's principal and address, for the log.
+    pub(crate) fn identity(&self) -> Identity {
+        let anonymous = || Identity { principal: ANONYMOUS.to_owned(), host: address_of(self.peer) };
+        self.asker.as_ref().map_or_else(anonymous, |asker| Identity::clone(&asker.who))
     }
 
     pub(crate) fn body(&self) -> wire::primitives::Reader<'_> {

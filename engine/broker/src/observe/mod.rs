@@ -1,5 +1,6 @@
 //! Logging and metrics. This is the lowest module, so that every other module can report to it.
 
+pub(crate) mod audit;
 pub(crate) mod cluster_counts;
 pub(crate) mod dead_letter_counts;
 mod log_json;
@@ -7,5 +8,6 @@ pub mod logging;
 pub mod metrics;
 pub(crate) mod request_counts;
 pub(crate) mod scaling_counts;
+pub(crate) mod security_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;

@@ -6,7 +6,7 @@ use crate::network::handoff::{ClientConnection, Moving, Places};
 use crate::network::memory::HeldResponse;
 use crate::network::slots::Slot;
 use crate::observe::logging::{warning, warning_of};
-use crate::server::connection;
+use crate::server::{connection, logins};
 use crate::shard::shard::{Message, Shard};
 use runtime::socket::{Listener, Socket};
 use runtime::{clock, spawn, timer};
@@ -16,6 +16,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
+use transport::authenticator::Attempt;
 
 /// The owner of a shard's listeners and connections. It tracks them so that it can close them.
 pub(crate) struct Acceptor {
@@ -238,19 +239,15 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                     let listener_security = &shard.node.config.listener_security[listener];
                     match listener_security.open(socket, &shard.receive_pool).await {
                         Ok((stream, login)) => {
+                            logins::on_connected(&shard, listener, address, &login);
                             let listener = listener as u16;
                             let visitor = ClientConnection::new(listener, login);
                             acceptor.attend(&shard, number, stream, visitor, places).await;
                         }
                         Err(why) => {
-                            let from = address.map_or("?".to_owned(), |at| at.to_string());
                             if let Some(why) = why {
-                                warning_of!(
-                                    address,
-                                    "Closed a connection.",
-                                    peer = from,
-                                    reason = why
-                                );
+                                let security = &shard.node.security;
+                                security.on_login_failed(listener, address, Attempt::TLS, &why);
                             }
                             acceptor.peers.borrow_mut().remove(&number);
                         }

@@ -11,6 +11,7 @@ use crate::network::request::{Request, RequestPrincipal};
 use crate::network::shared_budget::HeldBytes;
 use crate::observe::logging::warning_of;
 use crate::observe::stages::Stage;
+use crate::server::logins;
 use crate::server::steering::{Steering, fetch_session_of};
 use crate::shard::response::Outcome;
 use crate::shard::routes::Traffic;
@@ -143,6 +144,8 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         shard.lingers.end(peer);
     }
     pipeline.until_appended().await;
+    // A failed authentication has its own log line.
+    let ended = if reading.login.has_failed() { Ok(()) } else { ended };
     let leaves = reading.leaves.map(|(to, frame, fetch_session)| {
         let unread = [&frame, buffer.bytes()].concat();
         let (login, number) = (reading.login, reading.steering.number);
@@ -287,7 +290,9 @@ where
     async fn passes(&mut self, payload: &SharedBytes) -> Result<bool, String> {
         let image = self.shard.image();
         let credential = |hash, user: &str| image.secured.credential(hash, user).cloned();
-        match self.login.on_frame(payload, credential)? {
+        let turn = self.login.on_frame(payload, credential);
+        logins::record(self.shard, (self.listener, self.peer), &self.login, payload, &turn);
+        match turn? {
             Turn::Passes => return Ok(true),
             Turn::Answered(frame) => {
                 self.asker = asker_of(self.shard, self.listener, &self.login);
@@ -413,7 +418,8 @@ fn asker_of(shard: &Shard, listener: u16, login: &Login) -> Option<Arc<RequestPr
     let config = &shard.node.config;
     let is_plain = config.listener_security[usize::from(listener)].protocol == Protocol::Plaintext;
     let (who, guard) = (Arc::clone(login.who()), config.guard.clone());
-    (guard.is_some() || !is_plain).then(|| Arc::new(RequestPrincipal { who, guard }))
+    let counts = Arc::clone(&shard.node.security);
+    (guard.is_some() || !is_plain).then(|| Arc::new(RequestPrincipal { who, guard, counts }))
 }
 
 /// Waits until a request may begin. False: its client has gone meanwhile.

@@ -137,6 +137,10 @@ fn metrics(shard: &Shard) -> String {
     request_counts::put_counts(&node.requests, &mut out);
     node.scaling.put(shard.mailbox.shards(), shard.routes.active_shards(), &mut out);
     node.dead_letters.put(&mut out);
+    node.security.put(&mut out);
+    if let Some(controller) = &node.controller {
+        super::controller_metrics::put(controller, &mut out);
+    }
     if node.is_member() {
         node.cluster.put(&mut out);
     }

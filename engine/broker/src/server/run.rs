@@ -25,6 +25,7 @@ use crate::replication::checkpoint;
 use crate::server::acceptor::Acceptor;
 use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
 use crate::server::cluster_conversion;
+use crate::server::controller_metrics::security_counts;
 use crate::server::embedded_controller::{self, EmbeddedController};
 use crate::server::host_limits::HostResources;
 use crate::server::host_limits::shard_thread;
@@ -567,8 +568,10 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
     let beside =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut means.threads)?;
     let served = config.listeners.iter().zip(&addresses);
+    let controller = beside.as_ref().map(EmbeddedController::handle);
     let node = Node {
-        controller: beside.as_ref().map(EmbeddedController::handle),
+        security: security_counts(&config, controller.as_deref()).into(),
+        controller,
         listeners: served.map(|(setting, ports)| served_at(setting, ports)).collect(),
         own_cluster_id,
         member_of: owner.member_of.map_or_else(OnceLock::new, OnceLock::from),

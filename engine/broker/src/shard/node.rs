@@ -14,6 +14,7 @@ use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::warning;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::scaling_counts::ScalingCounts;
+use crate::observe::security_counts::SecurityCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::Role;
@@ -79,6 +80,7 @@ pub(crate) struct Node {
     pub(crate) dead_letters: DeadLetterCounts,
     pub(crate) shadow: ShadowCounts,
     pub(crate) cluster: ClusterCounts,
+    pub(crate) security: Arc<SecurityCounts>,
     pub(crate) throttles: Throttles,
     pub(crate) scaling: ScalingCounts,
     /// The number of connections that have produced or consumed.

@@ -22,6 +22,7 @@ mod host_limits;
 mod io_backend;
 mod listeners;
 mod live_settings;
+mod logs;
 mod memory_limit;
 mod metrics;
 mod open_files;

@@ -2,7 +2,9 @@
 
 use super::describe_log_dirs::absolute;
 use crate::api::context::Partitions;
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::{ResponseSize, read};
 use auth::acl::Operation;
 use model::ErrorCode;
@@ -41,7 +43,10 @@ pub(crate) async fn handle(
                 let dir = may.and(dir.ok_or(ErrorCode::LogDirNotFound))?;
                 let id = topic.and_then(|topic| topic.partition(index));
                 // Tools ask again: the replica may be about to come to this broker.
-                held.want_in(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await
+                held.want_in(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await?;
+                let (partition, dir) = (format!("{name}-{index}"), dirs[dir].display());
+                admin_change(request, event!("Assigned a replica to a log directory.", partition = partition, dir = dir));
+                Ok(())
             };
             errors.push((index, begun.await.err().unwrap_or(ErrorCode::None)));
             size.add(8).await?;

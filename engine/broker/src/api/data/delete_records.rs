@@ -1,7 +1,9 @@
 //! DeleteRecords 0-2 (KIP-107). Answered once the new log start is durable on all that are in sync.
 
 use crate::api::context::Partitions;
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use model::{ErrorCode, Offset};
@@ -46,6 +48,10 @@ pub(crate) async fn handle(
                 }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
+            if let Ok(start) = deleted {
+                let name = format!("{}-{}", topic.name, asked.partition_index);
+                admin_change(request, event!("Deleted records.", partition = name, before_offset = start));
+            }
             partitions.push(DeleteRecordsPartitionResult {
                 partition_index: asked.partition_index,
                 low_watermark: deleted.map_or(-1, |start| start.0),

@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     let read_committed = asked.isolation_level == READ_COMMITTED;
     let authorizer = held.authorizer(request);
     let may_copy =
-        || held.is_for_brokers(request) && authorizer.cluster(Operation::ClusterAction).is_ok();
+        || held.is_for_brokers(request) && authorizer.may_on_cluster(Operation::ClusterAction);
     let is_replica = asked.replica_id >= 0 && may_copy();
     // Topics by number: a name may be long, and is not kept for each of its partitions.
     let numbers: Vec<usize> = {

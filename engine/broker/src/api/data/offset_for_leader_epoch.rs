@@ -23,12 +23,10 @@ pub(crate) async fn handle(
     let (mut topics, mut slice) = (Vec::new(), Slice::begin());
     let authorizer = held.authorizer(request);
     // Also whoever copies partitions asks.
-    let copies = authorizer.cluster(Operation::ClusterAction).is_ok();
+    let copies = authorizer.may_on_cluster(Operation::ClusterAction);
     let is_cut_off = held.is_cut_off();
     for topic in asked.topics {
-        let may = authorizer
-            .topic(Operation::Describe, &topic.topic)
-            .or(copies.then_some(()).ok_or(ErrorCode::TopicAuthorizationFailed));
+        let may = if copies { Ok(()) } else { authorizer.topic(Operation::Describe, &topic.topic) };
         // Nobody is asked about topics that there are not.
         slice.rest().await;
         let mut partitions = Vec::new();

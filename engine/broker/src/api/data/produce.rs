@@ -137,6 +137,9 @@ fn outcome(
     results: &[ProduceResult],
 ) -> Outcome {
     let failed = results.iter().find(|result| result.error != ErrorCode::None).map(|r| r.error);
+    if failed.is_some() {
+        crate::api::request_log::rejected_produce(request, &shard.image(), produce, results);
+    }
     match (produce.acks, failed) {
         (0, None) => Outcome::Silence,
         // Nothing may be answered; a closed connection makes the client look again.

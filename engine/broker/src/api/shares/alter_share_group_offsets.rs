@@ -2,7 +2,9 @@
 //! elsewhere.
 
 use crate::api::context::{Groups, Shares};
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use metadata::features::SHARE_GROUPS;
@@ -68,6 +70,10 @@ pub(crate) async fn handle(
                 }
             };
             let error = altered.err();
+            if error.is_none() {
+                let (group, name) = (&asked.group_id, format!("{}-{index}", topic.topic_name));
+                admin_change(request, event!("Reset a share group's offset.", group = group, partition = name, offset = start));
+            }
             told.push(AlterShareOffsetsPartitionResponse {
                 partition_index: index,
                 error_code: error.unwrap_or(ErrorCode::None).code(),

@@ -1,7 +1,9 @@
 //! DeleteShareGroupOffsets 0 (KIP-932): a group without members forgets topics.
 
 use crate::api::context::{Groups, Shares};
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use model::{ErrorCode, TopicId};
@@ -40,6 +42,10 @@ pub(crate) async fn handle(
             None => Err(ErrorCode::UnknownTopicOrPartition),
         };
         let error = deleted.err();
+        if error.is_none() {
+            let (group, topic) = (&asked.group_id, &topic.topic_name);
+            admin_change(request, event!("Deleted a share group's offsets.", group = group, topic = topic));
+        }
         response.responses.push(DeleteShareOffsetsTopicResponse {
             topic_id: known.map_or(TopicId::ZERO, |topic| topic.id),
             topic_name: topic.topic_name,

@@ -82,7 +82,7 @@ async fn describe(
         None => known
             .iter()
             .filter_map(|(id, all)| Some((image.by_id.get(id)?.name.to_string(), *id, all.clone())))
-            .filter(|(name, ..)| authorizer.topic(Operation::Describe, name).is_ok())
+            .filter(|(name, ..)| authorizer.may_describe_topic(name))
             .collect(),
     };
     let known: BTreeMap<TopicId, Vec<i32>> = known.into_iter().collect();

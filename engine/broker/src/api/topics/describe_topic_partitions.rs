@@ -23,7 +23,7 @@ pub(crate) async fn handle(
     let mut names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
     if names.is_empty() {
         names =
-            image.by_name.keys().map(|name| &**name).filter(|name| sees(name).is_ok()).collect();
+            image.by_name.keys().map(|name| &**name).filter(|name| authorizer.may_describe_topic(name)).collect();
     }
     if asked.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         let refused = |name: &str| unknown(&authorizer, name, ErrorCode::InvalidRequest);
@@ -90,7 +90,7 @@ fn unknown(authorizer: &Authorizer, name: &str, error: ErrorCode) -> TopicPartit
         name: Some(name.to_owned()),
         ..Default::default()
     };
-    if authorizer.topic(Operation::Describe, name).is_ok() && error != ErrorCode::InvalidRequest {
+    if authorizer.may_describe_topic(name) && error != ErrorCode::InvalidRequest {
         unknown.topic_authorized_operations = authorizer.to_topic(name);
     }
     unknown

@@ -4,7 +4,9 @@
 use crate::api::authorizer::{Authorizer, if_asked};
 use crate::api::context::Topics;
 use crate::metadata::named::each_once;
+use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::observe::logging::event;
 use crate::shard::advertised_brokers::AdvertisedBroker;
 use crate::shard::node::Node;
 use crate::shard::response::{ResponseSize, read};
@@ -53,13 +55,13 @@ pub(crate) async fn handle(
         Some(named) => {
             let names = each_once(named.into_iter().map(|topic| topic.name)).await;
             let creates = asked.allow_auto_topic_creation && node.config.auto_create_topics;
-            by_name_or_made(topics, &authorizer, names, creates, size).await?
+            by_name_or_made(topics, request, &authorizer, names, creates, size).await?
         }
     };
     for topic in &mut found {
         // Also of one that is not there, if whoever asks might see it.
         let is_named = topic.error_code != ErrorCode::InvalidRequest.code();
-        let name = topic.name.as_deref().filter(|name| is_named && may_see(name).is_ok());
+        let name = topic.name.as_deref().filter(|name| is_named && authorizer.may_describe_topic(name));
         if let Some(name) = name {
             topic.topic_authorized_operations =
                 if_asked(asked.include_topic_authorized_operations, || authorizer.to_topic(name));
@@ -104,7 +106,7 @@ async fn all(
     let mut found = Vec::new();
     // Who may not see one is not told of it.
     let seen =
-        |topic: &&Arc<TopicImage>| authorizer.topic(Operation::Describe, &topic.name).is_ok();
+        |topic: &&Arc<TopicImage>| authorizer.may_describe_topic(&topic.name);
     for topic in image.by_name.values().filter(seen) {
         found.push(describe(node, image, topic, size).await?);
     }
@@ -114,6 +116,7 @@ async fn all(
 /// Those of these names; what is not there is made first, if that is wanted.
 async fn by_name_or_made(
     topics: Topics<'_>,
+    request: &Request,
     authorizer: &Authorizer,
     mut names: Vec<Option<String>>,
     creates: bool,
@@ -127,7 +130,7 @@ async fn by_name_or_made(
         if is_new { authorizer.create_topic(name) } else { Ok(()) }
     });
     if creates {
-        create_missing(topics, &names).await;
+        create_missing(topics, request, &names).await;
     }
     let mut found = by_name(topics.node(), &topics.image(), names, size).await?;
     let refused = refused.into_iter();
@@ -176,7 +179,7 @@ async fn by_name(
 }
 
 /// Makes those of these topics that are not there; who asks for more at once than can be made asks again.
-async fn create_missing(topics: Topics<'_>, names: &[Option<String>]) {
+async fn create_missing(topics: Topics<'_>, request: &Request, names: &[Option<String>]) {
     let (node, image) = (topics.node(), topics.image());
     let new = |name: &String| {
         // Internal topics are made by what uses them.
@@ -192,7 +195,11 @@ async fn create_missing(topics: Topics<'_>, names: &[Option<String>]) {
     let missing: Vec<_> = missing.collect();
     if !missing.is_empty() {
         drop(image);
-        topics.create(missing).await;
+        let names: Vec<_> = missing.iter().map(|new| new.name.clone()).collect();
+        let results = names.into_iter().zip(topics.create(missing).await);
+        for (name, _) in results.filter(|(_, result)| result.is_ok()) {
+            admin_change(request, event!("A client caused automatic topic creation.", topic = name));
+        }
     }
 }
 

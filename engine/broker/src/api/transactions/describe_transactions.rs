@@ -36,7 +36,7 @@ pub(crate) async fn handle(
             ..Default::default()
         });
         // Who may not see a topic is not told of it.
-        described.topics.retain(|one| authorizer.topic(Operation::Describe, &one.topic).is_ok());
+        described.topics.retain(|one| authorizer.may_describe_topic(&one.topic));
         let topics = described
             .topics
             .iter()

@@ -4,7 +4,7 @@ use crate::api::context::Transactions;
 use crate::metadata::named::each_once;
 use crate::network::request::Request;
 use crate::shard::response::{ResponseSize, read};
-use auth::acl::Operation;
+use auth::acl::Kind;
 use coordinator::TransactionState;
 use model::ErrorCode;
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ pub(crate) async fn handle(
         }
     }
     let authorizer = transactions.authorizer(request);
-    let sees = |id: &str| authorizer.transactional_id(Operation::Describe, id).is_ok();
+    let sees = |id: &str| authorizer.may_describe(Kind::TransactionalId, id);
     response.transaction_states.retain(|found| sees(&found.transactional_id));
     if let Some(pattern) = pattern {
         response.transaction_states.retain(|found| pattern.is_match(&found.transactional_id));
