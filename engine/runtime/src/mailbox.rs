@@ -41,7 +41,9 @@ impl<M> Door<M> {
 }
 
 struct Mesh<M> {
+    /// Those of the shards, and then that of the guest, if there is one.
     doors: Vec<Door<M>>,
+    shards: usize,
 }
 
 /// One shard's place in the mesh, before its thread runs.
@@ -53,16 +55,29 @@ pub struct MeshSeat<M> {
 /// Makes the mesh of `shards` shards.
 #[must_use]
 pub fn mesh<M: Send + 'static>(shards: usize) -> Vec<MeshSeat<M>> {
+    seats(shards, shards)
+}
+
+/// Creates a mesh with one more seat, for a thread that is not a shard. The guest's number is
+/// `shards`, and `Mailbox::shards` does not count it.
+#[must_use]
+pub fn mesh_with_guest<M: Send + 'static>(shards: usize) -> (Vec<MeshSeat<M>>, MeshSeat<M>) {
+    let mut seats = seats(shards, shards + 1);
+    let guest = seats.pop().expect("the guest has the last seat");
+    (seats, guest)
+}
+
+fn seats<M: Send + 'static>(shards: usize, seats: usize) -> Vec<MeshSeat<M>> {
     let door = |_| Door {
         bell: Doorbell::new(),
         number: AtomicU64::new(0),
         event: OnceLock::new(),
         queue: OnceLock::new(),
-        sender_waits: (0..shards).map(|_| Doorbell::new()).collect(),
+        sender_waits: (0..seats).map(|_| Doorbell::new()).collect(),
         any_sender_waits: Doorbell::new(),
     };
-    let mesh = Arc::new(Mesh { doors: (0..shards).map(door).collect() });
-    (0..shards).map(|shard| MeshSeat { mesh: Arc::clone(&mesh), shard }).collect()
+    let mesh = Arc::new(Mesh { doors: (0..seats).map(door).collect(), shards });
+    (0..seats).map(|shard| MeshSeat { mesh: Arc::clone(&mesh), shard }).collect()
 }
 
 /// A shard's mailbox: sends to every other shard, receives from all.
@@ -116,7 +131,7 @@ impl<M: Send + 'static> Mailbox<M> {
     /// How many shards there are.
     #[must_use]
     pub fn shards(&self) -> usize {
-        self.mesh.doors.len()
+        self.mesh.shards
     }
 
     /// Whether every message that this shard has sent is in its receiver's queue.
@@ -176,7 +191,8 @@ impl<M: Send + 'static> Mailbox<M> {
             };
             // There is room now.
             if door.any_sender_waits.ring() {
-                let senders = (0..self.shards()).filter(|from| door.sender_waits[*from].ring());
+                let seats = 0..self.mesh.doors.len();
+                let senders = seats.filter(|from| door.sender_waits[*from].ring());
                 senders.for_each(|from| self.wake(from));
             }
             Poll::Ready(message)
