@@ -61,6 +61,9 @@ pub trait Message: Field {
 /// `field: Type = default, versions in 3` is the tagged field 3: written only if it is not its default. Such fields are
 /// declared by their tags.
 macro_rules! message {
+    (@errors error_code, $value:expr, $visit:ident) => { $visit($value) };
+    (@errors acknowledge_error_code, $value:expr, $visit:ident) => { $visit($value) };
+    (@errors $field:ident, $value:expr, $visit:ident) => { $value.visit_error_codes($visit) };
     (@plain { $($code:tt)* }) => { $($code)* };
     (@plain { $($code:tt)* } $tag:literal) => {};
     (@read $type:ty, $default:expr, $versions:pat, $reader:ident, $version:ident) => {
@@ -106,6 +109,10 @@ macro_rules! message {
                     Ok(())
                 })?;
                 Ok(message)
+            }
+
+            fn visit_error_codes(&self, _visit: &mut impl FnMut(i16)) {
+                $(message!(@errors $field, self.$field, _visit);)*
             }
 
             #[cfg(test)]

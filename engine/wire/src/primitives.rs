@@ -283,6 +283,9 @@ pub trait Field: Sized {
     /// As `Reader`.
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError>;
 
+    /// Calls `visit` with every error code in this value, including those that mean success.
+    fn visit_error_codes(&self, _visit: &mut impl FnMut(i16)) {}
+
     /// Some value, for tests that compare codecs.
     #[cfg(test)]
     fn sample(random: &mut dyn FnMut() -> u64, version: Version) -> Self;
@@ -455,6 +458,10 @@ impl<T: Field> Field for Vec<T> {
         Option::<Self>::read(reader, version)?.ok_or(WireError::Null)
     }
 
+    fn visit_error_codes(&self, visit: &mut impl FnMut(i16)) {
+        self.iter().for_each(|item| item.visit_error_codes(visit));
+    }
+
     #[cfg(test)]
     fn sample(random: &mut dyn FnMut() -> u64, version: Version) -> Self {
         (0..random() % 3).map(|_| T::sample(random, version)).collect()
@@ -467,6 +474,10 @@ impl<T: Field> Field for Option<Vec<T>> {
             Some(items) => items.write(out, version),
             None => put_count(out, None, version.flexible),
         }
+    }
+
+    fn visit_error_codes(&self, visit: &mut impl FnMut(i16)) {
+        self.iter().for_each(|items| items.visit_error_codes(visit));
     }
 
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, WireError> {

@@ -71,6 +71,10 @@ fn in_force(reader: &mut Reader<'_>) -> Result<Vec<Feature>, WireError> {
 }
 
 impl Field for ApiVersionsResponse {
+    fn visit_error_codes(&self, visit: &mut impl FnMut(i16)) {
+        visit(self.error_code);
+    }
+
     fn write(&self, out: &mut Vec<u8>, version: Version) {
         self.error_code.write(out, version);
         self.api_keys.write(out, version);
