@@ -13,6 +13,7 @@ use crate::bench::partition_count;
 use crate::bench::rdkafka_performance;
 use crate::bench::replication;
 use crate::bench::restart;
+use crate::bench::scrape_cost;
 use crate::bench::shards;
 use crate::bench::sink;
 use crate::bench::small_batches;
@@ -59,7 +60,7 @@ const LOAD: &[&str] = &[
 ];
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
-                         failover restart compaction many librdkafka kafka replicas tansu";
+                         failover restart compaction many metrics librdkafka kafka replicas tansu";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -102,6 +103,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "tansu" => tansu_comparison::run(rounds),
         "backends" => backends::run(rounds),
         "many" => partition_count::run(rounds),
+        "metrics" => scrape_cost::run(rounds),
         "tail" => fetch_cost::run(rounds),
         "cores" => shards::run(rounds),
         "groups" => groups(rounds),
