@@ -488,6 +488,14 @@ impl TransactionCoordinator {
         self.transactions.iter().filter(|(_, t)| wanted(t)).map(shown).collect()
     }
 
+    /// The start of the oldest transaction that has not completed, in ms since the Unix epoch.
+    #[must_use]
+    pub fn oldest_start_ms(&self) -> Option<i64> {
+        use TransactionState::{Ongoing, PrepareAbort, PrepareCommit};
+        let is_open = |t: &&Transaction| matches!(t.state, Ongoing | PrepareCommit | PrepareAbort);
+        self.transactions.values().filter(is_open).filter_map(|t| t.started_ms).min()
+    }
+
     /// All that is known of an id.
     #[must_use]
     pub fn describe(&self, id: &str) -> DescribedTransaction {

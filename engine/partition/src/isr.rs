@@ -464,6 +464,12 @@ impl InSyncReplicas {
         Some(proposal)
     }
 
+    /// The lowest log end offset among the followers that are fetching.
+    #[must_use]
+    pub fn slowest_end(&self) -> Option<Offset> {
+        self.others.values().filter_map(|follower| follower.end).min()
+    }
+
     /// What became of the proposal that was made of this state.
     pub fn on_decision(&mut self, of_partition_epoch: i32, decision: Decision) {
         let is_it = |proposal: &Proposal| proposal.partition_epoch == of_partition_epoch;

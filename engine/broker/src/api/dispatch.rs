@@ -4,11 +4,12 @@ use crate::api::cluster_authorization;
 use crate::api::context::{Groups, Partitions, Shares, Topics, Transactions};
 use crate::api::standalone_admin;
 use crate::api::{cluster, configs, data, groups, security, shares, streams, topics, transactions};
-use crate::cluster::{forward, forward_configs};
+use crate::cluster::{forward, forward_configs, forwarded_errors};
 use crate::network::request::{Request, ResponseTo};
 use crate::shard::response::{Outcome, ResponseSize, read, respond};
 use crate::shard::shard::Shard;
 use metadata::changes::deletion_disabled;
+use runtime::clock;
 use std::rc::Rc;
 use wire::{ApiKey, WireError};
 
@@ -16,7 +17,7 @@ use wire::{ApiKey, WireError};
 pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Outcome {
     shard.requests_begun.set(shard.requests_begun.get() + 1);
     shard.request_counts().begun(key);
-    let version = request.version;
+    let (version, started) = (request.version, clock::now());
     let outcome = match key {
         ApiKey::Produce => data::produce::handle(&shard, &request).await,
         ApiKey::Fetch => data::fetch::handle(&shard, &request).await,
@@ -46,15 +47,25 @@ pub(crate) async fn start(shard: Rc<Shard>, key: ApiKey, request: Request) -> Ou
             respond(&shard, request.response_to(), &deletion_disabled(&topics, version))
         }),
         other if forward::goes_on(&shard, other) => {
-            Ok(Box::pin(forward::forward(&shard, other, &request)).await)
+            let outcome = Box::pin(forward::forward(&shard, other, &request)).await;
+            forwarded_errors::count(&shard.node.apis, other, version, &outcome);
+            Ok(outcome)
         }
         other => Box::pin(control(&shard, other, &request)).await,
     };
-    outcome.unwrap_or_else(|error| {
+    let outcome = outcome.unwrap_or_else(|error| {
         let is_ours = matches!(error, WireError::AnswerTooLarge | WireError::NoMemory);
         let what = if is_ours { "" } else { "malformed " };
         Outcome::Close(format!("{what}{} v{}: {error}", key.api().name, version))
-    })
+    });
+    if matches!(outcome, Outcome::Close(_)) {
+        shard.node.apis.on_failure(key);
+    }
+    // Fetches measure themselves, without their wait for records.
+    if !matches!(key, ApiKey::Fetch | ApiKey::ShareFetch) {
+        shard.node.apis.on_completed(shard.id(), key, started);
+    }
+    outcome
 }
 
 /// Serves the APIs outside the hot path. Each handler gets only the contexts that it needs.

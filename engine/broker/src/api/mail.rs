@@ -25,7 +25,9 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
             runtime::yield_now().await;
         }
         let message = shard.mailbox.receive().await;
-        shard.request_counts().on_hop();
+        if !matches!(message, Message::Inspect(_)) {
+            shard.request_counts().on_hop();
+        }
         match message {
             Message::Produce { frame, image, token, proofs, sent } => {
                 shard.stages().ended(Stage::ShardQueue, sent);
@@ -50,7 +52,8 @@ pub(crate) async fn serve(shard: Rc<Shard>) {
             }
             Message::Moved { token, at } => shard.requests.on_moved(token, at, true),
             Message::News { to, id } => shard.tell_news(to, id),
-            Message::Call(call) => call(&shard),
+            Message::Call(call) | Message::Inspect(call) => call(&shard),
+            Message::Inspected(..) => unreachable!("only the metrics thread receives it"),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Changes of settings on their way to controllers: wrong values of those that are known here are refused first.
 
 use crate::cluster::forward::forward;
+use crate::cluster::forwarded_errors;
 use crate::network::request::Request;
 use crate::shard::response::{Outcome, read, respond};
 use crate::shard::shard::Shard;
@@ -34,7 +35,9 @@ macro_rules! checked {
                 false
             });
             if refused.is_empty() {
-                return Ok(forward(shard, ApiKey::$key, request).await);
+                let outcome = forward(shard, ApiKey::$key, request).await;
+                forwarded_errors::count(&shard.node.apis, ApiKey::$key, request.version, &outcome);
+                return Ok(outcome);
             }
             let mut answer = $response::default();
             if !asked.resources.is_empty() {

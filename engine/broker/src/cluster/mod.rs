@@ -7,6 +7,7 @@ pub(crate) mod controllers;
 pub(crate) mod directories;
 pub(crate) mod forward;
 pub(crate) mod forward_configs;
+pub(crate) mod forwarded_errors;
 pub(crate) mod member;
 pub(crate) mod overridden;
 pub(crate) mod peers;

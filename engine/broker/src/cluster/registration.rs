@@ -298,6 +298,7 @@ async fn heartbeat(
             if member.on_heard(clock::now(), of.session) {
                 shard.node.heard_at_ns.store(sent_at.0, Ordering::Relaxed);
             }
+            shard.node.cluster.is_unfenced.store(!answer.is_fenced, Ordering::Relaxed);
             let was_unfenced = member.is_unfenced.replace(!answer.is_fenced);
             if was_unfenced && answer.is_fenced && !member.wants_to_leave.get() {
                 warning!("The controller fenced this broker because its session timed out.");

@@ -135,6 +135,7 @@ impl MetadataListener {
         self.take(connection, found).await?;
         if decided.is_some_and(|end| (1..=self.log.applied()).contains(&end)) {
             self.member.known_as_of.set(sent_at);
+            self.shard.node.cluster.metadata_as_of_ns.store(sent_at.0, Ordering::Relaxed);
             if self.member.controller_epoch.replace(self.leader_epoch) != self.leader_epoch {
                 self.member.changed.notify();
                 // A controller in this process logs the change itself.
@@ -245,7 +246,7 @@ impl MetadataListener {
         see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
         let done = place(&self.shard, &image).await;
         apply_roles(&self.shard, &image).await;
-        self.shard.node.cluster.see(&image, self.shard.node.id());
+        self.shard.node.cluster.on_image(&before, &image, self.shard.node.id());
         self.shard.node.throttles.see(&image);
         self.again_at = done.err().map(|why| {
             warning!("Failed to apply part of the cluster metadata; retrying.", error = why);

@@ -83,6 +83,12 @@ impl ConnectionLimits {
         self.broker_rate.begins_at(now).max(self.listener_rates[listener].begins_at(now))
     }
 
+    /// The number of open connections in a scope.
+    pub(crate) fn open(&self, scope: Scope) -> usize {
+        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        connections.get(&scope).copied().unwrap_or(0)
+    }
+
     /// Counts one more connection, unless the scope has reached `limit`.
     pub(crate) fn connect(
         self: &Arc<Self>,

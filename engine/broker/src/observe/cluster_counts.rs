@@ -1,65 +1,52 @@
-//! Leadership and replication metrics of a broker in a KRaft cluster.
+//! Replication counters, and the state of a broker's contact with the active controller.
 
-use crate::observe::metrics::put_metric;
-use metadata::image::{MetadataImage, PartitionImage};
+use crate::observe::metrics::{put_header, put_metric};
+use metadata::image::MetadataImage;
 use model::BrokerId;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-/// A node's replication metrics. The gauges are recomputed from each metadata image.
+/// What shard 0 and the replica fetchers report to the metrics thread.
 #[derive(Default)]
 pub(crate) struct ClusterCounts {
-    led: AtomicUsize,
-    under_replicated: AtomicUsize,
-    under_min: AtomicUsize,
-    leaderless: AtomicUsize,
-    unsynced_copies: AtomicUsize,
+    /// The last heartbeat response said that the broker is not fenced.
+    pub(crate) is_unfenced: AtomicBool,
+    /// The broker has applied all metadata that was committed at this time; 0 before the first.
+    pub(crate) metadata_as_of_ns: AtomicU64,
+    isr_shrinks: AtomicUsize,
+    isr_expands: AtomicUsize,
     pub(crate) refilled_bytes: AtomicUsize,
     pub(crate) given_up_records: AtomicUsize,
 }
 
 impl ClusterCounts {
-    /// What the cluster's metadata says now.
-    pub(crate) fn see(&self, image: &MetadataImage, me: BrokerId) {
-        let topics = image.by_id.values();
-        let all =
-            topics.flat_map(|topic| topic.partitions.iter().map(|one| (topic.in_sync_min, one)));
-        let all: Vec<(usize, &PartitionImage)> = all.collect();
-        let count = |is_one: &dyn Fn(usize, &PartitionImage) -> bool| {
-            all.iter().filter(|(min, one)| is_one(*min, one)).count()
-        };
-        let led = count(&|_, one| one.leader == me);
-        let under_replicated =
-            count(&|_, one| one.leader == me && one.in_sync.len() < one.replicas.len());
-        let under_min =
-            count(&|min, one| one.leader == me && one.in_sync.len() < min.min(one.replicas.len()));
-        let leaderless = count(&|_, one| one.leader.0 < 0 && one.replicas.contains(&me));
-        let syncs =
-            |id: &BrokerId| image.brokers.get(id).is_some_and(|broker| broker.speaks_of_durable);
-        let unsynced_copies = count(&|_, one| one.leader == me && !one.in_sync.iter().all(syncs));
-        for (counter, value) in [
-            (&self.unsynced_copies, unsynced_copies),
-            (&self.led, led),
-            (&self.under_replicated, under_replicated),
-            (&self.under_min, under_min),
-            (&self.leaderless, leaderless),
-        ] {
-            counter.store(value, Ordering::Relaxed);
+    /// Counts the ISR changes of the partitions that this broker leads in `after`.
+    pub(crate) fn on_image(&self, before: &MetadataImage, after: &MetadataImage, me: BrokerId) {
+        for (id, topic) in &after.by_id {
+            let Some(old) = before.by_id.get(id).filter(|old| !Arc::ptr_eq(old, topic)) else {
+                continue;
+            };
+            for (old, new) in old.partitions.iter().zip(&topic.partitions) {
+                // Before its first metadata, a broker has placeholders with a negative epoch.
+                if new.leader == me && old.partition_epoch >= 0 {
+                    let lacks = |of: &[BrokerId], any: &[BrokerId]| {
+                        usize::from(any.iter().any(|replica| !of.contains(replica)))
+                    };
+                    self.isr_shrinks.fetch_add(lacks(&new.in_sync, &old.in_sync), Relaxed);
+                    self.isr_expands.fetch_add(lacks(&old.in_sync, &new.in_sync), Relaxed);
+                }
+            }
         }
     }
 
-    /// As Prometheus has them.
     pub(crate) fn put(&self, out: &mut String) {
-        for (name, value) in [
-            ("weir_partitions_led", &self.led),
-            ("weir_partitions_under_replicated", &self.under_replicated),
-            ("weir_partitions_under_min_in_sync", &self.under_min),
-            ("weir_partitions_with_unsynced_copies", &self.unsynced_copies),
-            ("weir_partitions_leaderless", &self.leaderless),
-            ("weir_refilled_bytes_total", &self.refilled_bytes),
-            ("weir_given_up_records_total", &self.given_up_records),
-        ] {
-            let value = value.load(Ordering::Relaxed);
-            put_metric(out, name, value);
+        let name = "weir_in_sync_changes_total";
+        put_header(out, name);
+        for (direction, count) in [("shrink", &self.isr_shrinks), ("expand", &self.isr_expands)] {
+            let _ = writeln!(out, "{name}{{direction=\"{direction}\"}} {}", count.load(Relaxed));
         }
+        put_metric(out, "weir_refilled_bytes_total", self.refilled_bytes.load(Relaxed));
+        put_metric(out, "weir_given_up_records_total", self.given_up_records.load(Relaxed));
     }
 }

@@ -15,367 +15,540 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-/// All metrics that a broker exports.
+const fn gauge(name: &'static str, labels: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "gauge", labels, help }
+}
+
+const fn counter(name: &'static str, labels: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "counter", labels, help }
+}
+
+const fn histogram(name: &'static str, labels: &'static str, help: &'static str) -> Metric {
+    Metric { name, kind: "histogram", labels, help }
+}
+
+/// All metrics that a node exports.
 pub const METRICS: &[Metric] = &[
-    Metric {
-        name: "weir_build_info",
-        kind: "gauge",
-        labels: "version,io",
-        help: "Always 1. The labels give the broker's version and I/O back end.",
-    },
-    Metric {
-        name: "weir_connections",
-        kind: "gauge",
-        labels: "",
-        help: "Number of open client connections.",
-    },
-    Metric {
-        name: "weir_connections_max",
-        kind: "gauge",
-        labels: "",
-        help: "Maximum number of client connections.",
-    },
-    Metric {
-        name: "weir_directory_offline",
-        kind: "gauge",
-        labels: "dir",
-        help: "1 if the log directory is offline after a failure, otherwise 0.",
-    },
-    Metric {
-        name: "weir_directory_total_bytes",
-        kind: "gauge",
-        labels: "dir",
-        help: "Size of the log directory's file system.",
-    },
-    Metric {
-        name: "weir_directory_free_bytes",
-        kind: "gauge",
-        labels: "dir",
-        help: "Usable free space on the log directory's file system.",
-    },
-    Metric {
-        name: "weir_requests_total",
-        kind: "counter",
-        labels: "api",
-        help: "Requests received, by API.",
-    },
-    Metric { name: "weir_shards", kind: "gauge", labels: "", help: "Number of shards." },
-    Metric {
-        name: "weir_shards_active",
-        kind: "gauge",
-        labels: "",
-        help: "Number of shards over which partitions and client connections are spread now.",
-    },
-    Metric {
-        name: "weir_partition_handovers_total",
-        kind: "counter",
-        labels: "",
-        help: "Partitions handed over to another shard because the load changed.",
-    },
-    Metric {
-        name: "weir_handover_pause_seconds_total",
-        kind: "counter",
-        labels: "",
-        help: "Time for which requests were paused to hand partitions over.",
-    },
-    Metric {
-        name: "weir_shard_hops_total",
-        kind: "counter",
-        labels: "",
-        help: "Messages sent between shards.",
-    },
-    Metric {
-        name: "weir_connections_moved_total",
-        kind: "counter",
-        labels: "",
-        help: "Connections handed over to an active shard, or to the shard that owns their work.",
-    },
-    Metric {
-        name: "weir_fetches_lingered_total",
-        kind: "counter",
-        labels: "",
-        help: "Fetches that waited up to weir.fetch.linger.ms for more batches.",
-    },
-    Metric {
-        name: "weir_stage_seconds",
-        kind: "histogram",
-        labels: "stage",
-        help: "Latency of each request stage: shard_queue, append, write, sync, produce, \
-               fetch_wake_up and send.",
-    },
-    Metric {
-        name: "weir_long_turns_total",
-        kind: "counter",
-        labels: "over_ms",
-        help: "Event loop stalls: iterations that blocked a shard for more than over_ms \
-               milliseconds.",
-    },
-    Metric {
-        name: "weir_io_submissions_total",
-        kind: "counter",
-        labels: "",
-        help: "Operations submitted to the I/O back end.",
-    },
-    Metric {
-        name: "weir_io_enters_total",
-        kind: "counter",
-        labels: "",
-        help: "Calls of io_uring_enter or epoll_wait.",
-    },
-    Metric {
-        name: "weir_io_writes_total",
-        kind: "counter",
-        labels: "",
-        help: "File write operations.",
-    },
-    Metric {
-        name: "weir_io_written_bytes_total",
-        kind: "counter",
-        labels: "",
-        help: "Bytes written to files.",
-    },
-    Metric {
-        name: "weir_io_syncs_total",
-        kind: "counter",
-        labels: "",
-        help: "File fsync operations, including synchronous writes.",
-    },
-    Metric {
-        name: "weir_partitions_led",
-        kind: "gauge",
-        labels: "",
-        help: "Partitions that this broker leads (Kafka's LeaderCount). Clusters only.",
-    },
-    Metric {
-        name: "weir_partitions_under_replicated",
-        kind: "gauge",
-        labels: "",
-        help: "Partitions led by this broker with a replica outside the ISR (Kafka's \
-               UnderReplicatedPartitions). Clusters only.",
-    },
-    Metric {
-        name: "weir_partitions_under_min_in_sync",
-        kind: "gauge",
-        labels: "",
-        help: "Partitions led by this broker whose ISR is below min.insync.replicas (Kafka's \
-               UnderMinIsrPartitionCount). Clusters only.",
-    },
-    Metric {
-        name: "weir_partitions_with_unsynced_copies",
-        kind: "gauge",
-        labels: "",
-        help: "Partitions led by this broker whose ISR includes an Apache Kafka broker, which \
-               acknowledges without fsync. Clusters only.",
-    },
-    Metric {
-        name: "weir_partitions_leaderless",
-        kind: "gauge",
-        labels: "",
-        help: "Offline partitions: those with a replica on this broker and no leader. Clusters \
-               only.",
-    },
-    Metric {
-        name: "weir_refilled_bytes_total",
-        kind: "counter",
-        labels: "",
-        help: "Corrupt bytes repaired from another replica. Clusters only.",
-    },
-    Metric {
-        name: "weir_given_up_records_total",
-        kind: "counter",
-        labels: "",
-        help: "Committed records truncated because the leader did not have them. Clusters only.",
-    },
-    Metric {
-        name: "weir_shadow_records_total",
-        kind: "counter",
-        labels: "",
-        help: "Records that a shadow replicated from its source cluster.",
-    },
-    Metric {
-        name: "weir_shadow_bytes_total",
-        kind: "counter",
-        labels: "",
-        help: "Bytes that a shadow replicated from its source cluster.",
-    },
-    Metric {
-        name: "weir_shadow_lag_records",
-        kind: "gauge",
-        labels: "",
-        help: "Records by which a shadow lags its source cluster. A partition that is not being \
-               replicated counts as at least 1.",
-    },
-    Metric {
-        name: "weir_dead_letters_total",
-        kind: "counter",
-        labels: "",
-        help: "Records written to dead letter queues.",
-    },
-    Metric {
-        name: "weir_dead_letters_lost_total",
-        kind: "counter",
-        labels: "",
-        help: "Archived records that could not be written to their dead letter queue.",
-    },
-    Metric {
-        name: "weir_logins_failed_total",
-        kind: "counter",
-        labels: "listener",
-        help: "Failed TLS handshakes and SASL authentications.",
-    },
-    Metric {
-        name: "weir_requests_denied_total",
-        kind: "counter",
-        labels: "api",
-        help: "Requests in which the authorizer denied at least one operation.",
-    },
-    Metric {
-        name: "weir_certificate_expiry_seconds",
-        kind: "gauge",
-        labels: "listener",
-        help: "Time until the first certificate in the listener's chain expires; negative afterwards.",
-    },
-    Metric {
-        name: "weir_quorum_epoch",
-        kind: "gauge",
-        labels: "",
-        help: "Epoch of the controller quorum, which increases with each controller election.",
-    },
-    Metric {
-        name: "weir_quorum_leader",
-        kind: "gauge",
-        labels: "",
-        help: "Node ID of the active controller, or -1 if this controller knows none.",
-    },
-    Metric {
-        name: "weir_quorum_high_watermark",
-        kind: "gauge",
-        labels: "",
-        help: "High watermark of the metadata log on this controller.",
-    },
-    Metric {
-        name: "weir_quorum_end_offset",
-        kind: "gauge",
-        labels: "",
-        help: "End offset of the metadata log on this controller.",
-    },
-    Metric {
-        name: "weir_cluster_brokers",
-        kind: "gauge",
-        labels: "state",
-        help: "Registered brokers that are active or fenced. Only the active controller reports it.",
-    },
-    Metric {
-        name: "weir_cluster_partitions_offline",
-        kind: "gauge",
-        labels: "",
-        help: "Partitions without a leader. Only the active controller reports it.",
-    },
-    Metric {
-        name: "weir_elections_total",
-        kind: "counter",
-        labels: "kind",
-        help: "Clean and unclean partition leader elections by this controller.",
-    },
-    Metric {
-        name: "process_start_time_seconds",
-        kind: "gauge",
-        labels: "",
-        help: "Start time of the process since the Unix epoch.",
-    },
-    Metric {
-        name: "process_open_fds",
-        kind: "gauge",
-        labels: "",
-        help: "Number of open file descriptors.",
-    },
-    Metric {
-        name: "process_max_fds",
-        kind: "gauge",
-        labels: "",
-        help: "Maximum number of open file descriptors.",
-    },
-    Metric {
-        name: "process_cpu_seconds_total",
-        kind: "counter",
-        labels: "",
-        help: "User and system CPU time of the process.",
-    },
-    Metric {
-        name: "process_resident_memory_bytes",
-        kind: "gauge",
-        labels: "",
-        help: "Resident memory of the process.",
-    },
+    // Node.
+    gauge(
+        "weir_build_info",
+        "version,io",
+        "Always 1. The labels give the broker's version and I/O back end.",
+    ),
+    gauge(
+        "weir_node_info",
+        "node_id,roles",
+        "Always 1. The roles are those of process.roles, or standalone.",
+    ),
+    gauge(
+        "weir_ready",
+        "",
+        "1 if /readyz succeeds, otherwise 0.",
+    ),
+    gauge(
+        "weir_broker_fenced",
+        "",
+        "1 if the broker is fenced or its session with the controller has expired, otherwise 0.",
+    ),
+    gauge(
+        "weir_metadata_age_seconds",
+        "",
+        "Time since the broker last had all committed metadata. It is about 1 in a healthy \
+         cluster.",
+    ),
+    gauge(
+        "weir_metadata_stale",
+        "",
+        "1 if the metadata is older than broker.session.timeout.ms, so that the partition \
+         gauges may be wrong.",
+    ),
+    // Controller.
+    gauge(
+        "weir_controller_active",
+        "",
+        "1 on the active controller and on a standalone broker, otherwise 0.",
+    ),
+    gauge(
+        "weir_controller_known",
+        "",
+        "1 if this node knows an active controller, otherwise 0.",
+    ),
+    gauge(
+        "weir_quorum_epoch",
+        "",
+        "Epoch of the controller quorum, which increases with each controller election.",
+    ),
+    gauge(
+        "weir_quorum_leader",
+        "",
+        "Node ID of the active controller, or -1 if this controller knows none.",
+    ),
+    gauge(
+        "weir_quorum_high_watermark",
+        "",
+        "High watermark of the metadata log on this controller.",
+    ),
+    gauge(
+        "weir_quorum_end_offset",
+        "",
+        "End offset of the metadata log on this controller.",
+    ),
+    gauge(
+        "weir_cluster_brokers",
+        "state",
+        "Registered brokers that are active or fenced. Only the active controller reports it.",
+    ),
+    gauge(
+        "weir_cluster_partitions_offline",
+        "",
+        "Offline partitions. Only the active controller or a standalone broker reports it.",
+    ),
+    counter(
+        "weir_elections_total",
+        "kind",
+        "Clean and unclean partition leader elections by this controller.",
+    ),
+    // Requests and traffic.
+    counter(
+        "weir_requests_total",
+        "api",
+        "Requests received, by API.",
+    ),
+    counter(
+        "weir_requests_failed_total",
+        "api",
+        "Requests whose response had at least one error, or that closed their connection.",
+    ),
+    counter(
+        "weir_request_errors_total",
+        "api,error",
+        "Error codes in responses; each failed partition counts. A series appears with its \
+         first error.",
+    ),
+    histogram(
+        "weir_request_seconds",
+        "api",
+        "Time from the start of a request until its response is ready. A fetch is measured \
+         without its wait for records.",
+    ),
+    histogram(
+        "weir_stage_seconds",
+        "stage",
+        "Latency of each request stage: shard_queue, append, write, sync, produce, \
+         fetch_wake_up and send.",
+    ),
+    counter(
+        "weir_fetches_lingered_total",
+        "",
+        "Fetches that waited up to weir.fetch.linger.ms for more batches.",
+    ),
+    counter(
+        "weir_topic_bytes_in_total",
+        "topic",
+        "Bytes of accepted batches. Topics beyond the first 1,000 are summed as (other) in all \
+         topic metrics.",
+    ),
+    counter(
+        "weir_topic_bytes_out_total",
+        "topic",
+        "Bytes of batches sent to consumers, without replication.",
+    ),
+    counter(
+        "weir_topic_records_in_total",
+        "topic",
+        "Records in accepted batches.",
+    ),
+    counter(
+        "weir_topic_requests_total",
+        "topic,api",
+        "Produce and Fetch requests of clients that included the topic. Share fetches count as \
+         Fetch.",
+    ),
+    counter(
+        "weir_topic_failed_requests_total",
+        "topic,api",
+        "Those of these requests in which a partition of the topic had an error.",
+    ),
+    gauge(
+        "weir_transaction_oldest_seconds",
+        "",
+        "Age of the oldest open transaction that this broker coordinates, or 0.",
+    ),
+    counter(
+        "weir_dead_letters_total",
+        "",
+        "Records written to dead letter queues.",
+    ),
+    counter(
+        "weir_dead_letters_lost_total",
+        "",
+        "Archived records that could not be written to their dead letter queue.",
+    ),
+    // Connections and security.
+    gauge(
+        "weir_connections",
+        "",
+        "Number of open client connections.",
+    ),
+    gauge(
+        "weir_connections_max",
+        "",
+        "Maximum number of client connections.",
+    ),
+    gauge(
+        "weir_listener_connections",
+        "listener",
+        "Number of open client connections, by listener.",
+    ),
+    counter(
+        "weir_logins_failed_total",
+        "listener",
+        "Failed TLS handshakes and SASL authentications.",
+    ),
+    counter(
+        "weir_requests_denied_total",
+        "api",
+        "Requests in which the authorizer denied at least one operation.",
+    ),
+    gauge(
+        "weir_certificate_expiry_seconds",
+        "listener",
+        "Time until the first certificate in the listener's chain expires; negative afterwards.",
+    ),
+    // Partitions and replication.
+    gauge(
+        "weir_partitions",
+        "",
+        "Replicas that are assigned to this broker.",
+    ),
+    gauge(
+        "weir_partitions_led",
+        "",
+        "Partitions that this broker leads (Kafka's LeaderCount).",
+    ),
+    gauge(
+        "weir_partitions_under_replicated",
+        "",
+        "Partitions led by this broker with a replica outside the ISR (Kafka's \
+         UnderReplicatedPartitions).",
+    ),
+    gauge(
+        "weir_partitions_under_min_in_sync",
+        "",
+        "Partitions led by this broker whose ISR is below min.insync.replicas (Kafka's \
+         UnderMinIsrPartitionCount).",
+    ),
+    gauge(
+        "weir_partitions_at_min_in_sync",
+        "",
+        "Partitions led by this broker whose ISR has exactly min.insync.replicas members.",
+    ),
+    gauge(
+        "weir_partitions_with_unsynced_copies",
+        "",
+        "Partitions led by this broker whose ISR includes an Apache Kafka broker, which \
+         acknowledges without fsync.",
+    ),
+    gauge(
+        "weir_partitions_leaderless",
+        "",
+        "Offline partitions: those with a replica on this broker and no leader.",
+    ),
+    gauge(
+        "weir_partitions_refused",
+        "",
+        "Replicas on this broker whose log could not be opened or is offline.",
+    ),
+    counter(
+        "weir_in_sync_changes_total",
+        "direction",
+        "ISR changes of the partitions that this broker leads: shrink or expand.",
+    ),
+    gauge(
+        "weir_replica_lag_records_max",
+        "",
+        "Largest lag of a fetching follower of a partition that this broker leads.",
+    ),
+    counter(
+        "weir_refilled_bytes_total",
+        "",
+        "Corrupt bytes repaired from another replica.",
+    ),
+    counter(
+        "weir_given_up_records_total",
+        "",
+        "Committed records truncated because the leader did not have them.",
+    ),
+    counter(
+        "weir_shadow_records_total",
+        "",
+        "Records that a shadow replicated from its source cluster.",
+    ),
+    counter(
+        "weir_shadow_bytes_total",
+        "",
+        "Bytes that a shadow replicated from its source cluster.",
+    ),
+    gauge(
+        "weir_shadow_lag_records",
+        "",
+        "Records by which a shadow lags its source cluster. A partition that is not being \
+         replicated counts as at least 1.",
+    ),
+    // Disks, shards and the process.
+    gauge(
+        "weir_directory_offline",
+        "dir",
+        "1 if the log directory is offline after a failure, otherwise 0.",
+    ),
+    gauge(
+        "weir_directory_total_bytes",
+        "dir",
+        "Size of the log directory's file system.",
+    ),
+    gauge(
+        "weir_directory_free_bytes",
+        "dir",
+        "Usable free space on the log directory's file system.",
+    ),
+    gauge(
+        "weir_shards",
+        "",
+        "Number of shards.",
+    ),
+    gauge(
+        "weir_shards_active",
+        "",
+        "Number of shards over which partitions and client connections are spread now.",
+    ),
+    counter(
+        "weir_shard_busy_seconds_total",
+        "shard",
+        "Time for which the shard's thread ran or waited for a CPU. Its rate is the shard's \
+         utilization.",
+    ),
+    counter(
+        "weir_partition_handovers_total",
+        "",
+        "Partitions handed over to another shard because the load changed.",
+    ),
+    counter(
+        "weir_handover_pause_seconds_total",
+        "",
+        "Time for which requests were paused to hand partitions over.",
+    ),
+    counter(
+        "weir_shard_hops_total",
+        "",
+        "Messages sent between shards.",
+    ),
+    counter(
+        "weir_connections_moved_total",
+        "",
+        "Connections handed over to an active shard, or to the shard that owns their work.",
+    ),
+    counter(
+        "weir_long_turns_total",
+        "over_ms",
+        "Event loop stalls: iterations that blocked a shard for more than over_ms milliseconds.",
+    ),
+    counter(
+        "weir_io_submissions_total",
+        "",
+        "Operations submitted to the I/O back end.",
+    ),
+    counter(
+        "weir_io_enters_total",
+        "",
+        "Calls of io_uring_enter or epoll_wait.",
+    ),
+    counter(
+        "weir_io_writes_total",
+        "",
+        "File write operations.",
+    ),
+    counter(
+        "weir_io_written_bytes_total",
+        "",
+        "Bytes written to files.",
+    ),
+    counter(
+        "weir_io_syncs_total",
+        "",
+        "File fsync operations, including synchronous writes.",
+    ),
+    gauge(
+        "process_start_time_seconds",
+        "",
+        "Start time of the process since the Unix epoch.",
+    ),
+    gauge(
+        "process_open_fds",
+        "",
+        "Number of open file descriptors.",
+    ),
+    gauge(
+        "process_max_fds",
+        "",
+        "Maximum number of open file descriptors.",
+    ),
+    counter(
+        "process_cpu_seconds_total",
+        "",
+        "User and system CPU time of the process.",
+    ),
+    gauge(
+        "process_resident_memory_bytes",
+        "",
+        "Resident memory of the process.",
+    ),
     // The remaining metrics are served at `/metrics/groups`.
-    Metric {
-        name: "weir_partition_end_offset",
-        kind: "gauge",
-        labels: "topic,partition",
-        help: "High watermark of a partition that this broker leads.",
-    },
-    Metric {
-        name: "weir_group_members",
-        kind: "gauge",
-        labels: "group,type,state",
-        help: "Number of members in the group.",
-    },
-    Metric {
-        name: "weir_group_epoch",
-        kind: "gauge",
-        labels: "group",
-        help: "Group epoch or generation, which increases with each rebalance.",
-    },
-    Metric {
-        name: "weir_group_offset",
-        kind: "gauge",
-        labels: "group,topic,partition",
-        help: "Committed offset of a consumer group, or start offset of a share group.",
-    },
-    Metric {
-        name: "weir_group_lag_records",
-        kind: "gauge",
-        labels: "group,topic,partition",
-        help: "Consumer lag in records: high watermark minus committed offset. Reported only for \
-               partitions that this broker leads.",
-    },
-    Metric {
-        name: "weir_share_in_flight_records",
-        kind: "gauge",
-        labels: "group,topic,partition",
-        help: "Records that share group members have acquired and not yet acknowledged.",
-    },
-    Metric {
-        name: "weir_share_delivered_total",
-        kind: "counter",
-        labels: "group,topic,partition",
-        help: "Records delivered to share group members, including redeliveries.",
-    },
-    Metric {
-        name: "weir_share_accepted_total",
-        kind: "counter",
-        labels: "group,topic,partition",
-        help: "Records that share group members accepted.",
-    },
-    Metric {
-        name: "weir_share_released_total",
-        kind: "counter",
-        labels: "group,topic,partition",
-        help: "Records released for redelivery.",
-    },
-    Metric {
-        name: "weir_share_rejected_total",
-        kind: "counter",
-        labels: "group,topic,partition",
-        help: "Records that share group members rejected.",
-    },
-    Metric {
-        name: "weir_group_samples_left_out",
-        kind: "gauge",
-        labels: "",
-        help: "Samples omitted because /metrics/groups reached its size limit.",
-    },
+    gauge(
+        "weir_partition_end_offset",
+        "topic,partition",
+        "High watermark of a partition that this broker leads.",
+    ),
+    gauge(
+        "weir_partition_start_offset",
+        "topic,partition",
+        "Log start offset of a partition that this broker leads.",
+    ),
+    gauge(
+        "weir_partition_bytes",
+        "topic,partition",
+        "Size of a replica on this broker.",
+    ),
+    gauge(
+        "weir_group_members",
+        "group,type,state",
+        "Number of members in the group.",
+    ),
+    gauge(
+        "weir_group_epoch",
+        "group",
+        "Group epoch or generation, which increases with each rebalance.",
+    ),
+    gauge(
+        "weir_group_offset",
+        "group,topic,partition",
+        "Committed offset of a consumer group, or start offset of a share group.",
+    ),
+    gauge(
+        "weir_group_lag_records",
+        "group,topic,partition",
+        "Consumer lag in records: high watermark minus committed offset. Exactly one broker \
+         reports each series.",
+    ),
+    gauge(
+        "weir_group_lag_seconds",
+        "group,topic,partition",
+        "Consumer lag in time: the estimated age of the record at the committed offset, or 0 \
+         without lag.",
+    ),
+    gauge(
+        "weir_group_lag_unknown_partitions",
+        "",
+        "Committed offsets without a lag series, because the high watermark of their partition \
+         is unknown.",
+    ),
+    gauge(
+        "weir_share_in_flight_records",
+        "group,topic,partition",
+        "Records that share group members have acquired and not yet acknowledged.",
+    ),
+    counter(
+        "weir_share_delivered_total",
+        "group,topic,partition",
+        "Records delivered to share group members, including redeliveries.",
+    ),
+    counter(
+        "weir_share_accepted_total",
+        "group,topic,partition",
+        "Records that share group members accepted.",
+    ),
+    counter(
+        "weir_share_released_total",
+        "group,topic,partition",
+        "Records released for redelivery.",
+    ),
+    counter(
+        "weir_share_rejected_total",
+        "group,topic,partition",
+        "Records that share group members rejected.",
+    ),
+    gauge(
+        "weir_group_samples_left_out",
+        "",
+        "Samples omitted because /metrics/groups reached its size limit.",
+    ),
 ];
+
+/// A second name of a metric, which `weir.metrics.names=kafka` adds.
+#[derive(Clone, Copy, Debug)]
+pub struct KafkaAlias {
+    /// The name that Strimzi's dashboards or kafka_exporter use.
+    pub name: &'static str,
+    /// The metric in [`METRICS`] whose samples it repeats.
+    pub of: &'static str,
+    /// If not empty, it repeats only the samples whose last label is this, without that label.
+    pub only: &'static str,
+}
+
+const fn alias(name: &'static str, of: &'static str, only: &'static str) -> KafkaAlias {
+    KafkaAlias { name, of, only }
+}
+
+/// All aliases. In them, the label `group` is called `consumergroup`.
+pub const KAFKA_ALIASES: &[KafkaAlias] = &[
+    alias("kafka_server_brokertopicmetrics_bytesin_total", "weir_topic_bytes_in_total", ""),
+    alias("kafka_server_brokertopicmetrics_bytesout_total", "weir_topic_bytes_out_total", ""),
+    alias("kafka_server_brokertopicmetrics_messagesin_total", "weir_topic_records_in_total", ""),
+    alias("kafka_server_brokertopicmetrics_totalproducerequests_total", "weir_topic_requests_total", "api=\"Produce\""),
+    alias("kafka_server_brokertopicmetrics_totalfetchrequests_total", "weir_topic_requests_total", "api=\"Fetch\""),
+    alias("kafka_server_brokertopicmetrics_failedproducerequests_total", "weir_topic_failed_requests_total", "api=\"Produce\""),
+    alias("kafka_server_brokertopicmetrics_failedfetchrequests_total", "weir_topic_failed_requests_total", "api=\"Fetch\""),
+    alias("kafka_server_replicamanager_leadercount", "weir_partitions_led", ""),
+    alias("kafka_server_replicamanager_partitioncount", "weir_partitions", ""),
+    alias("kafka_server_replicamanager_underreplicatedpartitions", "weir_partitions_under_replicated", ""),
+    alias("kafka_server_replicamanager_underminisrpartitioncount", "weir_partitions_under_min_in_sync", ""),
+    alias("kafka_server_replicamanager_isrshrinks_total", "weir_in_sync_changes_total", "direction=\"shrink\""),
+    alias("kafka_server_replicamanager_isrexpands_total", "weir_in_sync_changes_total", "direction=\"expand\""),
+    alias("kafka_cluster_partition_underminisr", "weir_partitions_under_min_in_sync", ""),
+    alias("kafka_cluster_partition_atminisr", "weir_partitions_at_min_in_sync", ""),
+    alias("kafka_controller_kafkacontroller_activecontrollercount", "weir_controller_active", ""),
+    alias("kafka_controller_kafkacontroller_offlinepartitionscount", "weir_cluster_partitions_offline", ""),
+    alias("kafka_controller_kafkacontroller_activebrokercount", "weir_cluster_brokers", "state=\"active\""),
+    alias("kafka_controller_kafkacontroller_fencedbrokercount", "weir_cluster_brokers", "state=\"fenced\""),
+    alias("kafka_controller_controllerstats_uncleanleaderelections_total", "weir_elections_total", "kind=\"unclean\""),
+    alias("kafka_server_raftmetrics_current_epoch", "weir_quorum_epoch", ""),
+    alias("kafka_server_raftmetrics_current_leader", "weir_quorum_leader", ""),
+    alias("kafka_server_raftmetrics_high_watermark", "weir_quorum_high_watermark", ""),
+    alias("kafka_server_raftmetrics_log_end_offset", "weir_quorum_end_offset", ""),
+    alias("kafka_server_socket_server_metrics_connection_count", "weir_listener_connections", ""),
+    alias("kafka_log_log_size", "weir_partition_bytes", ""),
+    alias("kafka_topic_partition_current_offset", "weir_partition_end_offset", ""),
+    alias("kafka_topic_partition_oldest_offset", "weir_partition_start_offset", ""),
+    alias("kafka_consumergroup_current_offset", "weir_group_offset", ""),
+    alias("kafka_consumergroup_lag", "weir_group_lag_records", ""),
+    alias("kafka_consumergroup_members", "weir_group_members", ""),
+];
+
+/// Escapes a text for use as a label value. Control characters are shown as text, because pages are
+/// also read in terminals.
+pub(crate) fn label(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\\' | '"' => escaped.extend(['\\', character]),
+            '\n' => escaped.push_str("\\n"),
+            control if control.is_control() => {
+                let _ = write!(escaped, "\\\\u{{{:x}}}", u32::from(control));
+            }
+            other => escaped.push(other),
+        }
+    }
+    escaped
+}
 
 /// Writes the `# HELP` and `# TYPE` lines of a metric in [`METRICS`].
 pub(crate) fn put_header(out: &mut String, name: &str) {

@@ -1,5 +1,6 @@
 //! Logging and metrics. This is the lowest module, so that every other module can report to it.
 
+pub(crate) mod api_counts;
 pub(crate) mod audit;
 pub(crate) mod cluster_counts;
 pub(crate) mod dead_letter_counts;
@@ -11,3 +12,4 @@ pub(crate) mod scaling_counts;
 pub(crate) mod security_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;
+pub(crate) mod topic_traffic;

@@ -55,6 +55,12 @@ impl HostedPartition {
         self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_others)
     }
 
+    /// The number of records by which the slowest fetching follower lags this leader.
+    pub(crate) fn follower_lag(&self) -> i64 {
+        let slowest = self.in_sync.borrow().as_ref().and_then(InSyncReplicas::slowest_end);
+        slowest.map_or(0, |end| self.leader.borrow().written().since(end).max(0))
+    }
+
     /// Is to the partition what the cluster's metadata says.
     pub(crate) fn obey<H: Host>(
         self: &Rc<Self>,

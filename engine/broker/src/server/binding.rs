@@ -104,7 +104,7 @@ pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> Serv
     ServedListener { name: setting.name.clone(), protocol: setting.protocol, at, advertised }
 }
 
-async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
+pub(super) async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
     let Some(address) = config.metrics_listen else { return Ok(None) };
     bind_alone(address, "weir.metrics.listen").await.map(Some)
 }
@@ -115,7 +115,6 @@ pub(super) struct Bound {
     pub(super) addresses: Vec<Vec<SocketAddr>>,
     /// For each shard, a socket for each listener.
     pub(super) listeners: Vec<Vec<Listener>>,
-    pub(super) metrics: Option<Listener>,
     pub(super) controller: Option<(Listener, Endpoint)>,
 }
 
@@ -127,7 +126,6 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
         probes.push(own_ports(listener, told_as).await?);
     }
     let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
-    let metrics = bind_metrics(config).await?;
     let controller = bind_controller(config).await?;
     drop(probes);
     // Shards that are not told as brokers share a port.
@@ -136,7 +134,7 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
         addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
     };
     let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
-    Ok(Bound { addresses, listeners, metrics, controller })
+    Ok(Bound { addresses, listeners, controller })
 }
 
 /// Where the controller of this process listens, and what others are told.

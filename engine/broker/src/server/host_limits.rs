@@ -21,6 +21,7 @@ const MEMORY_DIR: &str = "/dev/shm";
 /// Below this limit, the broker spends some CPU time to return freed memory at once.
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
+pub(crate) const METRICS_THREAD: &str = "weir-metrics";
 
 /// The name of the thread of a shard. Shard 0 runs on the main thread.
 pub(crate) fn shard_thread(shard: usize) -> String {
@@ -64,6 +65,7 @@ impl HostResources {
         cpu_of(0).into_iter().for_each(thread::pin_current);
         let mut names: Vec<_> = (1..shards).map(|one| (shard_thread(one), cpu_of(one))).collect();
         names.extend(config.controller.as_ref().map(|_| (CONTROLLER_THREAD.to_owned(), None)));
+        names.extend(config.metrics_listen.map(|_| (METRICS_THREAD.to_owned(), None)));
         io_backend::choose(config.io);
         let reserved = Threads::reserve(&names);
         let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;

@@ -14,6 +14,7 @@ use crate::network::fetch_memory::FetchMemory;
 use crate::network::memory::{RequestBudgets, ResponseBudget};
 use crate::network::open_files::{self, OpenFiles};
 use crate::network::slots::Slots;
+use crate::observe::api_counts::ApiCounts;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::{error, info, warning};
@@ -32,8 +33,9 @@ use crate::server::host_limits::shard_thread;
 use crate::server::lifecycle;
 use crate::server::log_cleaner;
 use crate::server::lost_tail;
-use crate::server::metrics_server;
 use crate::server::reload::{self, TlsUsers};
+use crate::server::monitor::status::Phase;
+use crate::server::monitor::thread::Monitor;
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
@@ -43,7 +45,7 @@ use crate::shard::shard::{Message, Shard};
 use metadata::image::MetadataImage;
 use model::TopicId;
 use runtime::left_memory::Run;
-use runtime::mailbox::{MeshSeat, Spares, mesh};
+use runtime::mailbox::{MeshSeat, Spares, mesh_with_guest};
 use runtime::process::StopSignals;
 use runtime::socket::Listener;
 use runtime::threads::Threads;
@@ -115,12 +117,29 @@ async fn serve_until(
         here.connections_max = open_files::of_controller(means.open_files);
         means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
     }
-    if config.controller.is_some() && config.member.is_none() {
-        return serve_controller(&config, &mut means.threads, stop, ready).await;
-    }
+    let (seats, guest) = mesh_with_guest(means.shards);
+    let monitor = Monitor::start(&config, means.shards, guest, &mut means.threads).await?;
+    let served = match config.controller.is_some() && config.member.is_none() {
+        true => serve_controller(config.into(), &mut means.threads, &monitor, stop, ready).await,
+        false => serve_broker(config, means, seats, &monitor, stop, ready).await,
+    };
+    monitor.stop().await;
+    served
+}
+
+/// Serves as a broker, and perhaps also as a controller.
+async fn serve_broker(
+    config: Config,
+    mut means: HostResources,
+    seats: Vec<MeshSeat<Message>>,
+    monitor: &Monitor,
+    stop: Happens<'_, ()>,
+    ready: Ready<'_>,
+) -> Result<(), String> {
     let mut started = start(config, &mut means).await?;
+    monitor.show_broker(&started.node);
     let beside = started.beside.take();
-    let served = serve_started(started, means, stop, ready).await;
+    let served = serve_started(started, means, seats, monitor, stop, ready).await;
     if let Some(beside) = beside {
         // Its brokers had to tell it that they go.
         beside.stop().await;
@@ -130,30 +149,34 @@ async fn serve_until(
 
 /// Serves as a controller alone.
 async fn serve_controller(
-    config: &Config,
+    config: Arc<Config>,
     threads: &mut Threads,
+    monitor: &Monitor,
     stop: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
-    let (listener, at) = bind_controller(config).await?.expect("it is one");
+    let (listener, at) = bind_controller(&config).await?.expect("it is one");
     let address = listener.local_address().map_err(|error| error.to_string())?;
     let cluster_id = embedded_controller::fresh_cluster_id();
     let beside =
-        EmbeddedController::start(config, listener, at, cluster_id, &Owner::default(), threads)?;
+        EmbeddedController::start(&config, listener, at, cluster_id, &Owner::default(), threads)?;
     info!(
         "The controller is listening.",
         node = config.node_id,
         address = address,
         io = io_backend::selected().name()
     );
-    ready(&[address], None);
     let handle = beside.handle();
+    monitor.show_controller(config, Arc::clone(&handle));
+    monitor.enter(Phase::Serving);
+    ready(&[address], monitor.address());
     let failed = async { Err(embedded_controller::until_failed(&handle).await) };
     let stopped = async {
         stop.await;
         Ok(())
     };
     let ended = runtime::race(failed, stopped).await;
+    monitor.enter(Phase::Stopping);
     beside.stop().await;
     ended
 }
@@ -180,10 +203,11 @@ fn start_controller(
 async fn serve_started(
     mut started: Started,
     mut means: HostResources,
+    mut seats: Vec<MeshSeat<Message>>,
+    monitor: &Monitor,
     stop: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(), String> {
-    let mut seats = mesh::<Message>(means.shards);
     let image = started.node.first_image(&started.catalog)?;
     let mut threads = Vec::new();
     for shard in (1..means.shards).rev() {
@@ -196,7 +220,7 @@ async fn serve_started(
         threads.push(thread.map_err(|error| error.to_string())?);
     }
     let seat = seats.pop().expect("shard 0 has a seat");
-    let (clean, dirs) = lead(started, seat, image, means.utilization, stop, ready).await?;
+    let (clean, dirs) = lead(started, seat, image, means.utilization, monitor, stop, ready).await?;
     for thread in threads {
         thread.join().await;
     }
@@ -236,11 +260,12 @@ async fn lead(
     seat: MeshSeat<Message>,
     image: Arc<MetadataImage>,
     utilization: Utilization,
+    monitor: &Monitor,
     mut stop_asked: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(bool, Vec<DataDir>), String> {
     let Started {
-        node, mut dirs, catalog, store, mut listeners, metrics, recovery, brings, ..
+        node, mut dirs, catalog, store, mut listeners, recovery, brings, ..
     } = started;
     let listeners = listeners.pop().expect("shard 0 has its own");
     let addresses = addresses_of(&listeners)?;
@@ -253,7 +278,7 @@ async fn lead(
     let recovery = Some(recovery).filter(|_| !begun);
     shard.logs.sweep();
     let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
-        Ok(()) => join(&shard, brings.then_some(&catalog), &mut stop_asked).await,
+        Ok(()) => join(&shard, brings.then_some(&catalog), monitor, &mut stop_asked).await,
         Err(why) => Err(Some(why)),
     };
     let member = match joined {
@@ -274,14 +299,12 @@ async fn lead(
         return end(&shard, dirs).await;
     }
     tell_serving(&node, &addresses, shards);
-    let mut metrics_at = None;
-    if let Some(metrics) = metrics {
-        metrics_at = metrics.local_address().ok();
-        spawn(metrics_server::serve(Rc::clone(&shard), metrics));
-    }
-    ready(&addresses, metrics_at);
+    monitor.watch_shards(&shard).await;
+    monitor.enter(Phase::Serving);
+    ready(&addresses, monitor.address());
     let over = until_over(member.as_deref(), &mut stop_asked);
     let failure = run_until(over, &shard, &mut dirs, recovery, utilization).await;
+    monitor.enter(Phase::Stopping);
     info!("The broker is stopping.");
     if let Some(member) = member.filter(|_| failure.is_none() && node.config.controlled_shutdown) {
         lifecycle::leave(&member).await;
@@ -381,11 +404,13 @@ async fn until_over(member: Option<&Member>, stop_asked: &mut Happens<'_, ()>) -
 async fn join(
     shard: &Rc<Shard>,
     brings: Option<&Catalog>,
+    monitor: &Monitor,
     stop_asked: &mut Happens<'_, ()>,
 ) -> Result<Option<Rc<Member>>, Option<String>> {
     if !shard.node.is_member() {
         return Ok(None);
     }
+    monitor.enter(Phase::Joining);
     if let (Some(handle), Some(catalog)) = (&shard.node.controller, brings) {
         handle.bring(cluster_conversion::records_of(shard, catalog).await);
     }
@@ -473,7 +498,6 @@ struct Started {
     store: CatalogStore,
     /// Of each shard, in the order of `Node::listeners`.
     listeners: Vec<Vec<Listener>>,
-    metrics: Option<Listener>,
     recovery: Arc<Recovery>,
     beside: Option<EmbeddedController>,
     /// It has topics that its cluster begins with.
@@ -547,7 +571,7 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 
 async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
     let shards = means.shards;
-    let Bound { addresses, listeners, metrics, controller } = bind_all(&config, shards).await?;
+    let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
     // The directories only then: a start that cannot listen has not touched them.
     let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
     let mut found = found.map_err(|error| error.to_string())?;
@@ -584,6 +608,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         dirs: shared,
         stages: (0..shards).map(|_| StageTimes::default()).collect(),
         requests: (0..shards).map(|_| RequestCounts::default()).collect(),
+        apis: ApiCounts::new(shards),
         dead_letters: DeadLetterCounts::default(),
         shadow: ShadowCounts::default(),
         cluster: ClusterCounts::default(),
@@ -597,7 +622,6 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         fetch_memory: FetchMemory::new(config.queued_answer_bytes_max),
         fetch_session_slots: Slots::new(config.fetch_sessions_max),
         share_session_slots: Slots::new(config.share_sessions_max),
-        began_unix_ms: clock::unix_ms(),
         memory_dir,
         told_of_memory: AtomicBool::new(false),
         open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
@@ -606,7 +630,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         config,
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
-    Ok(Started { node, dirs, catalog, store, listeners, metrics, recovery, beside, brings })
+    Ok(Started { node, dirs, catalog, store, listeners, recovery, beside, brings })
 }
 
 /// Finds and reports what the previous process left in shared memory.

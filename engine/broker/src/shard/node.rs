@@ -9,6 +9,7 @@ use crate::network::memory::{RequestBudgets, ResponseBudget};
 use crate::network::open_files::OpenFiles;
 use crate::network::shared_budget::SharedBudget;
 use crate::network::slots::Slots;
+use crate::observe::api_counts::ApiCounts;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::logging::warning;
@@ -77,6 +78,7 @@ pub(crate) struct Node {
     pub(crate) stages: Vec<StageTimes>,
     /// Of each shard.
     pub(crate) requests: Vec<RequestCounts>,
+    pub(crate) apis: ApiCounts,
     pub(crate) dead_letters: DeadLetterCounts,
     pub(crate) shadow: ShadowCounts,
     pub(crate) cluster: ClusterCounts,
@@ -92,8 +94,6 @@ pub(crate) struct Node {
     pub(crate) fetch_memory: Arc<FetchMemory>,
     pub(crate) fetch_session_slots: Arc<Slots>,
     pub(crate) share_session_slots: Arc<Slots>,
-    /// When the process began, in milliseconds since the Unix epoch.
-    pub(crate) began_unix_ms: i64,
     pub(crate) open_files: OpenFiles,
     /// Where memory is that outlives the process.
     pub(crate) memory_dir: Option<(PathBuf, Run)>,

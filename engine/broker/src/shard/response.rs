@@ -97,6 +97,7 @@ pub(crate) fn respond<M: Message>(shard: &Shard, to: ResponseTo, message: &M) ->
             WireError::AnswerTooLarge
         ));
     }
+    shard.node.apis.on_response(message);
     let mut pieces = shard.take_pieces();
     pieces.push(head);
     Outcome::Respond(pieces)

@@ -13,6 +13,7 @@ use crate::network::request::Request;
 use crate::observe::logging::{error, info, log_recovery, partition_name, warning, with_remedy};
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::stages::StageTimes;
+use crate::observe::topic_traffic::TopicTraffic;
 use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
@@ -34,7 +35,7 @@ use model::limits::DECOMPRESSED_BYTES_MAX;
 use model::{BatchRewriter, ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use partition::Leader;
 use runtime::Slice;
-use runtime::answers::Answers;
+use runtime::answers::{AnswerId, Answers};
 use runtime::budget::Budget;
 use runtime::buffer::{ChunkPool, ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
@@ -87,6 +88,10 @@ pub(crate) enum Message {
     News { to: IdleFollower, id: TopicPartition },
     /// Anything rare: runs on the receiving shard.
     Call(Box<dyn FnOnce(&Rc<Shard>) + Send>),
+    /// A call from the metrics thread, which does not count as a hop.
+    Inspect(Box<dyn FnOnce(&Rc<Shard>) + Send>),
+    /// The result of that call. Only the metrics thread receives it.
+    Inspected(AnswerId, Box<dyn Any + Send>),
 }
 
 /// State on a shard that follows from the records of a partition of an internal topic.
@@ -149,6 +154,7 @@ pub(crate) struct Shard {
     pub(super) spare_shares: RefCell<Vec<Box<ShardPart>>>,
     pub(crate) parked_fetches: ParkedFetches,
     pub(crate) lingers: Lingers,
+    pub(crate) traffic: TopicTraffic,
     pub(crate) request_memory: RequestMemory,
     /// Fetch responses use `Node::fetch_memory` instead, so that consumers cannot delay metadata.
     pub(crate) other_answer_memory: Rc<ResponseMemory>,
@@ -220,6 +226,7 @@ impl Shard {
             spare_shares: RefCell::default(),
             parked_fetches: ParkedFetches::default(),
             lingers: Lingers::new(node.config.fetch_linger),
+            traffic: TopicTraffic::default(),
             request_memory: RequestMemory::new(&node.request_budgets, mailbox.shard()),
             other_answer_memory: ResponseMemory::new(Arc::clone(&node.response_budget)),
             large_answers: Budget::new(LARGE_ANSWERS_AT_A_TIME),

@@ -70,13 +70,13 @@ fn a_limit_on_threads_is_named_and_takes_no_directory_offline() {
         return println!("skipped: only root can start a broker as another user");
     }
     for io in ["auto", "epoll"] {
-        for limit in [1, 2] {
+        for limit in [1, 2, 3] {
             let data = temporary();
             let line = refusal(with_thread_limit(limit, data.path(), io), data.path());
             assert!(line.contains("limit on threads"), "{line}");
         }
-        // Two shards and the logger run, and there are no or too few threads for file I/O.
-        for limit in [3, 4] {
+        // Two shards, the metrics thread and the logger run, and there are no or too few threads for file I/O.
+        for limit in [4, 5] {
             let data = temporary();
             let broker = Logged::start(with_thread_limit(limit, data.path(), io));
             let (mut client, bytes) = (broker.client(), batch(3, 500));

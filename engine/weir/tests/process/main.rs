@@ -25,6 +25,7 @@ mod live_settings;
 mod logs;
 mod memory_limit;
 mod metrics;
+mod monitoring;
 mod open_files;
 mod overload;
 mod power_cut;

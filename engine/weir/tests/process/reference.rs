@@ -5,7 +5,7 @@ mod page;
 
 use broker::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use broker::config::{self, SETTINGS};
-use broker::observe::metrics::{METRICS, Metric};
+use broker::observe::metrics::{KAFKA_ALIASES, METRICS, Metric};
 use metadata::alterations::{RESOURCE_BROKER, setting_of};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
@@ -110,9 +110,15 @@ fn metrics() {
     let headings = ["Metric", "Type", "Labels", "Description"];
     let text = format!(
         "[Monitoring](../operations/monitoring.md) explains how to scrape these routes.\n\n\
-         ## /metrics\n\n{}## /metrics/groups\n\n{}",
+         ## /metrics\n\n{}## /metrics/groups\n\n{}## Kafka's names\n\n\
+         `weir.metrics.names=kafka` adds these aliases to the same pages. In them, the label `group` is \
+         called `consumergroup`.\n\n{}",
         table(headings, broker.iter().map(row)),
-        table(headings, groups.iter().map(row))
+        table(headings, groups.iter().map(row)),
+        table(
+            ["Alias", "Metric", "Only samples with"],
+            KAFKA_ALIASES.iter().map(|alias| [alias.name, alias.of, alias.only].map(code))
+        )
     );
     check("metrics", "Metrics", &text);
 }

@@ -14,6 +14,7 @@ use crate::fetch::pending_requests::{OpenRequest, Stale, Token};
 use crate::fetch::shard_part::{Entry, ShardPart};
 use crate::network::request::Request;
 use crate::observe::stages::Stage;
+use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::replication::leader_throttle;
 use crate::shard::response::Outcome;
 use crate::shard::routes::Traffic;
@@ -94,9 +95,8 @@ async fn serve(
     let deadline = came + Duration::from_millis(wait_ms);
     let consumer = request.peer.filter(|_| may_linger(fetch));
     let has_lingered = linger(shard, consumer, came, deadline).await;
-    let open = shard.requests.open(0);
-    let mut share = shard.take_share();
-    let mut moved = None;
+    let (open, mut share) = (shard.requests.open(0), shard.take_share());
+    let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { came });
     let bytes_asked = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
     let bytes_asked = usize::try_from(bytes_asked).unwrap_or(0);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
@@ -129,10 +129,9 @@ async fn serve(
             shard.give_back_shares([share]);
             return None;
         }
-        let Some((at, again)) = timer::before(Some(deadline), open.until_moved()).await else {
-            // Nothing moved since it was read.
-            break;
-        };
+        let news = timer::before(Some(deadline), open.until_moved()).await;
+        woken_at = clock::now();
+        let Some((at, again)) = news else { break };
         (moved, stale) = (Some(at), again);
         while let Some(other) = open.take_share() {
             shard.give_back_shares(share.put(other));
@@ -149,6 +148,7 @@ async fn serve(
     if let Some(moved) = moved {
         shard.stages().ended(Stage::FetchWakeUp, moved);
     }
+    shard.node.apis.on_completed(shard.id(), ApiKey::Fetch, woken_at);
     shard.give_back_shares([share]);
     Some(outcome)
 }
@@ -372,6 +372,29 @@ fn put_in_order(share: &mut ShardPart, partitions: usize) {
     others.iter().enumerate().for_each(|(at, other)| place(at + 1, &other.entries));
 }
 
+/// Counts the errors of a response, and the bytes that a consumer gets from each topic.
+fn count(
+    shard: &Shard,
+    image: &MetadataImage,
+    fetch: &FetchRequest<'_>,
+    error: ErrorCode,
+    results: impl Iterator<Item = FetchResult> + Clone,
+) {
+    let errors = results.clone().map(|result| result.error).chain([error]);
+    if errors.filter(|error| shard.node.apis.on_code(ApiKey::Fetch, error.code())).count() > 0 {
+        shard.node.apis.on_failure(ApiKey::Fetch);
+    }
+    if fetch.replica_id < 0 {
+        let transfers = fetch.partitions().zip(results).map(|(asked, result)| Transfer {
+            topic: asked.topic,
+            bytes: result.records_bytes,
+            records: 0,
+            has_failed: result.error != ErrorCode::None,
+        });
+        shard.traffic.on_request(image, Direction::Fetch, transfers);
+    }
+}
+
 fn respond(
     shard: &Shard,
     request: &Request,
@@ -396,6 +419,7 @@ fn respond(
     };
     let beside: usize = results.clone().map(|result| result.records_bytes).sum();
     let (mut pieces, image) = (shard.take_pieces(), shard.image());
+    count(shard, &image, fetch, top.error, results.clone());
     let mut write = |top: FetchHead<'_>| {
         let head = shard.encode_head(|out| {
             header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);

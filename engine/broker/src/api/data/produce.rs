@@ -8,6 +8,7 @@ use crate::coordinators::transactions::{Target, prove};
 use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;
 use crate::observe::stages::Stage;
+use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::response::Outcome;
@@ -137,15 +138,20 @@ fn outcome(
     results: &[ProduceResult],
 ) -> Outcome {
     let failed = results.iter().find(|result| result.error != ErrorCode::None).map(|r| r.error);
+    let image = shard.image();
+    count(shard, &image, produce, results);
     if failed.is_some() {
-        crate::api::request_log::rejected_produce(request, &shard.image(), produce, results);
+        crate::api::request_log::rejected_produce(request, &image, produce, results);
+    }
+    // With acks=0 the connection is closed, which counts as the failure.
+    if failed.is_some() && produce.acks != 0 {
+        shard.node.apis.on_failure(ApiKey::Produce);
     }
     match (produce.acks, failed) {
         (0, None) => Outcome::Silence,
         // Nothing may be answered; a closed connection makes the client look again.
         (0, Some(failed)) => Outcome::Close(format!("acks=0 produce failed: {}", failed.name())),
         _ => {
-            let image = shard.image();
             let head = shard.encode_head(|out| {
                 header::begin_response(
                     out,
@@ -162,6 +168,22 @@ fn outcome(
             Outcome::Respond(pieces)
         }
     }
+}
+
+/// Counts the accepted bytes and records of each topic, and the errors.
+fn count(
+    shard: &Shard,
+    image: &MetadataImage,
+    produce: &ProduceRequest<'_>,
+    results: &[ProduceResult],
+) {
+    let transfers = produce.partitions().zip(results).map(|(asked, result)| {
+        let has_failed = shard.node.apis.on_code(ApiKey::Produce, result.error.code());
+        let accepted = asked.records.filter(|_| !has_failed).unwrap_or_default();
+        let records = RecordBatch::split_first(accepted).map_or(0, |(one, _)| one.record_count());
+        Transfer { topic: asked.topic, bytes: accepted.len(), records: records as u64, has_failed }
+    });
+    shard.traffic.on_request(image, Direction::Produce, transfers);
 }
 
 /// Appends the partitions of another shard's request that this shard owns.

@@ -7,6 +7,7 @@ use crate::api::authorizer::Authorizer;
 use crate::api::context::Shares;
 use crate::fetch::pending_requests::Stale;
 use crate::network::request::Request;
+use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::shard::response::{Outcome, read, respond};
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
@@ -17,7 +18,8 @@ use metadata::features::SHARE_GROUPS;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition, TopicRef};
 use runtime::buffer::SharedBytes;
-use runtime::{clock, timer};
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use share_partition::{AcknowledgeType, AcknowledgedRecords, Wanted};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -49,20 +51,25 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         acquisition_lock_timeout_ms: i32::try_from(lock_ms).unwrap_or(i32::MAX),
         ..Default::default()
     };
-    match fetch(shard, request, &asked).await {
-        Ok(given) => Ok(put(shard, request, response, given)),
+    let mut woken_at = clock::now();
+    let outcome = match fetch(shard, request, &asked, &mut woken_at).await {
+        Ok(given) => put(shard, request, response, given),
         Err((error, why)) => {
             let (error_code, error_message) = (error.code(), Some(why.to_owned()));
             let refused = ShareFetchResponse { error_code, error_message, ..Default::default() };
-            Ok(respond(shard, request.response_to(), &refused))
+            respond(shard, request.response_to(), &refused)
         }
-    }
+    };
+    shard.node.apis.on_completed(shard.id(), ApiKey::ShareFetch, woken_at);
+    Ok(outcome)
 }
 
+/// Sets `woken_at` to the end of its last wait for records.
 async fn fetch(
     shard: &Rc<Shard>,
     request: &Request,
     asked: &ShareFetchRequest,
+    woken_at: &mut Nanos,
 ) -> Result<Vec<Given>, Refusal> {
     let shares = Shares(shard);
     let authorizer = reads_group(shares, request, asked.group_id.as_deref())?;
@@ -121,9 +128,9 @@ async fn fetch(
         if !given.is_empty() {
             (acknowledged, deadline) = (given, deadline.min(clock::now() + ACKNOWLEDGED_WAIT));
         }
-        let Some((_, stale)) = timer::before(Some(deadline), open.until_moved()).await else {
-            return Ok(acknowledged);
-        };
+        let news = timer::before(Some(deadline), open.until_moved()).await;
+        *woken_at = clock::now();
+        let Some((_, stale)) = news else { return Ok(acknowledged) };
         moved = with_news(shard, &partitions, stale, version).await;
     }
 }
@@ -297,6 +304,13 @@ fn put(
     mut given: Vec<Given>,
 ) -> Outcome {
     given.sort_by_key(|one| one.id);
+    let transfers = given.iter().map(|one| Transfer {
+        topic: TopicRef::Id(one.id.topic_id),
+        bytes: one.records.iter().map(|piece| piece.len()).sum(),
+        records: 0,
+        has_failed: one.error != ErrorCode::None,
+    });
+    shard.traffic.on_request(&shard.image(), Direction::Fetch, transfers);
     let mut records: Vec<Vec<SharedBytes>> = Vec::with_capacity(given.len());
     for one in given {
         let acquired = one.acquired.iter().map(|acquired| AcquiredRecords {
@@ -320,6 +334,7 @@ fn put(
             }),
         }
     }
+    shard.node.apis.on_response(&response);
     let bytes = |pieces: &Vec<SharedBytes>| pieces.iter().map(|piece| piece.len()).sum::<usize>();
     let beside = records.iter().map(bytes).sum();
     let (version, mut cuts) = (request.version, Vec::with_capacity(records.len()));

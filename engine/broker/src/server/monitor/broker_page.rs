@@ -1,0 +1,152 @@
+//! The broker's part of `/metrics`: requests, traffic, partitions and shards.
+
+use crate::coordinators::transactions::TransactionLog;
+use crate::network::connection_limits::Scope;
+use crate::observe::metrics::{label, put_header, put_metric};
+use crate::observe::topic_traffic::{Counts, TrafficTotals};
+use crate::observe::{request_counts, stages};
+use crate::server::monitor::shard_link::ShardLink;
+use crate::server::monitor::status::Status;
+use crate::shard::node::Node;
+use crate::shard::shard::Shard;
+use coordinator::TransactionCoordinator;
+use metadata::image::{MetadataImage, NOBODY, PartitionImage};
+use model::{BrokerId, TopicId};
+use runtime::clock;
+use std::cell::RefCell;
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The figures that only a shard's own thread can read.
+struct ShardFigures {
+    image: Arc<MetadataImage>,
+    active_shards: usize,
+    traffic: Vec<(TopicId, Counts)>,
+    unavailable: usize,
+    follower_lag: i64,
+    oldest_transaction_ms: Option<i64>,
+}
+
+/// The latest figures of each shard, and the traffic that they have reported so far.
+pub(super) struct BrokerPage {
+    link: Rc<ShardLink>,
+    shards: RefCell<Vec<Option<ShardFigures>>>,
+    traffic: RefCell<TrafficTotals>,
+}
+
+fn figures_of(shard: &Shard) -> ShardFigures {
+    let (hosted, logs) = (shard.all_hosted(), shard.followers::<TransactionLog>());
+    let loaded = logs.iter().filter(|log| log.is_loaded());
+    let offline = hosted.iter().filter(|one| one.log.is_offline()).count();
+    ShardFigures {
+        image: shard.image(),
+        active_shards: shard.routes.active_shards(),
+        traffic: shard.traffic.drain(),
+        unavailable: shard.logs.refusals().len() + offline,
+        follower_lag: hosted.iter().map(|one| one.follower_lag()).max().unwrap_or(0),
+        oldest_transaction_ms: loaded
+            .filter_map(|log| log.peek(TransactionCoordinator::oldest_start_ms))
+            .min(),
+    }
+}
+
+impl BrokerPage {
+    pub(super) fn new(link: Rc<ShardLink>) -> Self {
+        let shards = RefCell::new((0..link.shards()).map(|_| None).collect());
+        Self { link, shards, traffic: RefCell::default() }
+    }
+
+    pub(super) async fn refresh(self: Rc<Self>) {
+        let page = &*self;
+        let refresh_one = |to: usize| async move {
+            let figures = page.link.call(to, |shard| async move { figures_of(&shard) }).await;
+            page.traffic.borrow_mut().add(&figures.image, &figures.traffic);
+            page.shards.borrow_mut()[to] = Some(figures);
+        };
+        runtime::all((0..self.link.shards()).map(refresh_one).collect()).await;
+    }
+
+    pub(super) fn put(&self, status: &Status, node: &Node, out: &mut String) {
+        put_metric(out, "weir_broker_fenced", u8::from(Status::is_fenced(node)));
+        put_metric(out, "weir_metadata_age_seconds", status.metadata_age(node).as_secs_f64());
+        put_metric(out, "weir_metadata_stale", u8::from(status.is_stale(node)));
+        put_connections(node, out);
+        put_header(out, "weir_directory_offline");
+        for dir in &node.dirs {
+            let (path, is_offline) = (label(&dir.path.to_string_lossy()), dir.health.is_offline());
+            let _ = writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {}", u8::from(is_offline));
+        }
+        request_counts::put_counts(&node.requests, out);
+        node.apis.put(out);
+        node.security.put(out);
+        self.traffic.borrow().put(out);
+        self.put_shard_figures(node, out);
+        node.cluster.put(out);
+        node.dead_letters.put(out);
+        if node.is_shadow() {
+            node.shadow.put(out);
+        }
+        stages::put_histograms(&node.stages, out);
+        put_header(out, "weir_shard_busy_seconds_total");
+        for (shard, pulse) in status.pulses.iter().enumerate() {
+            let busy_s = pulse.busy.get().map_or(0.0, |busy| busy.total().as_secs_f64());
+            let _ = writeln!(out, "weir_shard_busy_seconds_total{{shard=\"{shard}\"}} {busy_s}");
+        }
+    }
+
+    /// These are absent until the broker serves, because it knows no leaders before.
+    fn put_shard_figures(&self, node: &Node, out: &mut String) {
+        let shards = self.shards.borrow();
+        let all = || shards.iter().flatten();
+        let Some(first) = all().next() else { return };
+        node.scaling.put(shards.len(), first.active_shards, out);
+        put_partitions(&first.image, node.id(), out);
+        let unavailable: usize = all().map(|one| one.unavailable).sum();
+        put_metric(out, "weir_partitions_refused", unavailable);
+        if !node.is_member() {
+            put_metric(out, "weir_cluster_partitions_offline", unavailable);
+        }
+        let lag = all().map(|one| one.follower_lag).max().unwrap_or(0);
+        put_metric(out, "weir_replica_lag_records_max", lag);
+        let oldest_ms = all().filter_map(|one| one.oldest_transaction_ms).min();
+        let age_ms = oldest_ms.map_or(0, |at| clock::unix_ms().saturating_sub(at).max(0));
+        put_metric(out, "weir_transaction_oldest_seconds", age_ms as f64 / 1000.0);
+    }
+}
+
+fn put_connections(node: &Node, out: &mut String) {
+    put_metric(out, "weir_connections", node.open_files.connections());
+    put_metric(out, "weir_connections_max", node.open_files.connections_max());
+    put_header(out, "weir_listener_connections");
+    for (at, listener) in node.listeners.iter().enumerate() {
+        let (name, open) = (label(&listener.name), node.peers.open(Scope::Listener(at)));
+        let _ = writeln!(out, "weir_listener_connections{{listener=\"{name}\"}} {open}");
+    }
+}
+
+/// As in Kafka, the effective `min.insync.replicas` is at most the replication factor.
+fn put_partitions(image: &MetadataImage, me: BrokerId, out: &mut String) {
+    let topics = image.by_id.values();
+    let all = topics.flat_map(|topic| {
+        topic.partitions.iter().map(|one| (topic.in_sync_min.min(one.replicas.len()), one))
+    });
+    let here: Vec<_> = all.filter(|(_, one)| one.replicas.contains(&me)).collect();
+    let led = |is_counted: &dyn Fn(usize, &PartitionImage) -> bool| {
+        here.iter().filter(|(min, one)| one.leader == me && is_counted(*min, one)).count()
+    };
+    let fsyncs = |id: &BrokerId| {
+        *id == me || image.brokers.get(id).is_some_and(|broker| broker.speaks_of_durable)
+    };
+    for (name, count) in [
+        ("weir_partitions", here.len()),
+        ("weir_partitions_led", led(&|_, _| true)),
+        ("weir_partitions_under_replicated", led(&|_, one| one.in_sync.len() < one.replicas.len())),
+        ("weir_partitions_under_min_in_sync", led(&|min, one| one.in_sync.len() < min)),
+        ("weir_partitions_at_min_in_sync", led(&|min, one| one.in_sync.len() == min)),
+        ("weir_partitions_with_unsynced_copies", led(&|_, one| !one.in_sync.iter().all(fsyncs))),
+        ("weir_partitions_leaderless", here.iter().filter(|(_, one)| one.leader == NOBODY).count()),
+    ] {
+        put_metric(out, name, count);
+    }
+}

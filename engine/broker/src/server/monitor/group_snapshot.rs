@@ -1,0 +1,125 @@
+//! Copies the figures of groups and partitions from the shards, without formatting them there.
+//!
+//! The copy yields regularly, and waits for no disk and no replica.
+
+use crate::coordinators::groups::GroupLog;
+use crate::partitions::hosted_partition::Role;
+use crate::shard::routes::Traffic;
+use crate::shard::shard::Shard;
+use metadata::image::MetadataImage;
+use model::TopicPartition;
+use runtime::Slice;
+use share_partition::ShareCounts;
+use std::rc::Rc;
+use std::sync::Arc;
+use wire::messages::{ListGroupsRequest, ListedGroup};
+
+/// Clients choose the number of groups and offsets. More than this would not fit the page.
+const GROUP_BYTES_MAX: usize = 8 << 20;
+
+/// A replica on this broker.
+pub(super) struct Replica {
+    pub(super) id: TopicPartition,
+    pub(super) is_leader: bool,
+    pub(super) start: i64,
+    pub(super) high_watermark: i64,
+    pub(super) bytes: u64,
+}
+
+/// A group that this broker coordinates.
+pub(super) struct Group {
+    pub(super) listed: ListedGroup,
+    pub(super) members: usize,
+    pub(super) epoch: i32,
+    pub(super) offsets: Vec<(TopicPartition, i64)>,
+}
+
+/// A share group's progress in a partition that this broker leads.
+pub(super) struct Share {
+    pub(super) group: String,
+    pub(super) id: TopicPartition,
+    pub(super) start: i64,
+    pub(super) in_flight: i64,
+    pub(super) counts: ShareCounts,
+}
+
+/// The figures of all shards. It moves from shard to shard.
+#[derive(Default)]
+pub(super) struct Snapshot {
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) replicas: Vec<Replica>,
+    pub(super) groups: Vec<Group>,
+    pub(super) shares: Vec<Share>,
+    /// The number of groups and offsets that did not fit.
+    pub(super) left_out: usize,
+    group_bytes: usize,
+}
+
+impl Snapshot {
+    pub(super) async fn take(shard: Rc<Shard>) -> Self {
+        let mut snapshot = Self::default();
+        // Groups come first, so that no committed offset is newer than its high watermark.
+        for to in 0..shard.mailbox.shards() {
+            snapshot = shard.call(to, async |owner| snapshot.with_groups(&owner).await).await;
+        }
+        let _route = shard.routes.enter(Traffic::Call).await;
+        for to in 0..shard.mailbox.shards() {
+            snapshot = shard.call(to, async |owner| snapshot.with_partitions(&owner).await).await;
+        }
+        Self { image: shard.image(), ..snapshot }
+    }
+
+    async fn with_partitions(mut self, shard: &Shard) -> Self {
+        let mut slice = Slice::begin();
+        for hosted in shard.all_hosted() {
+            self.replicas.push(Replica {
+                id: hosted.id,
+                is_leader: hosted.role() != Role::Follows,
+                start: hosted.log.log_start().0,
+                high_watermark: hosted.visible_end(false).0,
+                bytes: hosted.log.size_bytes(),
+            });
+            slice.rest().await;
+        }
+        for shared in shard.shared.loaded() {
+            slice.rest().await;
+            let window = shared.window.borrow();
+            self.shares.push(Share {
+                group: shared.group.to_string(),
+                id: shared.id,
+                start: window.start().0,
+                in_flight: window.in_flight(),
+                counts: window.counts(),
+            });
+        }
+        self
+    }
+
+    async fn with_groups(mut self, shard: &Shard) -> Self {
+        let (image, mut slice) = (shard.image(), Slice::begin());
+        for log in shard.followers::<GroupLog>().iter().filter(|log| log.is_loaded()) {
+            for listed in log.peek(|groups| groups.list(&ListGroupsRequest::default())) {
+                log.peek(|groups| {
+                    let Some(figures) = groups.figures(&listed.group_id) else { return };
+                    let offsets = figures.offsets.iter().filter_map(|(topic, index, offset)| {
+                        Some((image.topic(topic)?.partition(*index)?, *offset))
+                    });
+                    let (members, epoch) = (figures.members, figures.epoch);
+                    self.add(Group { listed, members, epoch, offsets: offsets.collect() });
+                });
+                slice.rest().await;
+            }
+        }
+        self
+    }
+
+    fn add(&mut self, group: Group) {
+        let bytes = size_of::<Group>() + group.listed.group_id.len() + size_of_val(&*group.offsets);
+        if self.group_bytes + bytes > GROUP_BYTES_MAX {
+            self.left_out += 1 + group.offsets.len();
+        } else {
+            self.group_bytes += bytes;
+            self.groups.push(group);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Maps the paths of the metrics port to its pages.
+
+use crate::server::monitor::broker_page::BrokerPage;
+use crate::server::monitor::group_page::GroupPage;
+use crate::server::monitor::http::Response;
+use crate::server::monitor::shard_link::ShardLink;
+use crate::server::monitor::status::{Phase, Status};
+use crate::server::monitor::{kafka_names, node_page};
+use runtime::notify::Notify;
+use runtime::{clock, spawn, timer};
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// `/metrics` waits this long for the shards, and then uses their previous figures.
+const SHARDS_WAIT: Duration = Duration::from_secs(2);
+/// `/metrics/groups` also waits for other brokers. Prometheus gives up after 10 s by default.
+const GROUPS_WAIT: Duration = Duration::from_secs(8);
+
+/// The pages and their state.
+pub(super) struct Routes {
+    status: Arc<Status>,
+    broker: Rc<BrokerPage>,
+    groups: Rc<GroupPage>,
+    broker_refresh: Rc<Refresh>,
+    group_refresh: Rc<Refresh>,
+    has_kafka_names: bool,
+}
+
+/// Runs one refresh of a page at a time. Concurrent scrapes share it, and it outlives a scrape that
+/// times out, so that no drained counts are lost.
+#[derive(Default)]
+struct Refresh {
+    is_running: Cell<bool>,
+    completed: Cell<u64>,
+    changed: Notify,
+}
+
+impl Refresh {
+    /// Returns whether a refresh completed within `limit`.
+    async fn run(self: &Rc<Self>, limit: Duration, work: impl Future<Output = ()> + 'static) -> bool {
+        let before = self.completed.get();
+        if !self.is_running.replace(true) {
+            let refresh = Rc::clone(self);
+            spawn(async move {
+                work.await;
+                refresh.is_running.set(false);
+                refresh.completed.set(before + 1);
+                refresh.changed.notify();
+            });
+        }
+        let completed = self.changed.until(|| (self.completed.get() > before).then_some(()));
+        timer::before(Some(clock::now() + limit), completed).await.is_some()
+    }
+}
+
+impl Routes {
+    pub(super) fn new(status: Arc<Status>, link: Rc<ShardLink>, has_kafka_names: bool) -> Self {
+        Self {
+            broker: Rc::new(BrokerPage::new(Rc::clone(&link))),
+            groups: Rc::new(GroupPage::new(link)),
+            broker_refresh: Rc::default(),
+            group_refresh: Rc::default(),
+            status,
+            has_kafka_names,
+        }
+    }
+
+    pub(super) async fn respond(self: Rc<Self>, path: String) -> Response {
+        let check = |result: Result<(), String>| match result {
+            Ok(()) => ("200 OK", "ok\n".to_owned()),
+            Err(reason) => ("503 Service Unavailable", reason + "\n"),
+        };
+        let page = match &*path {
+            "/livez" => return check(self.status.check_live()),
+            "/readyz" => return check(self.status.check_ready()),
+            "/metrics" => self.metrics().await,
+            "/metrics/groups" => match self.group_metrics().await {
+                Ok(page) => page,
+                Err(reason) => return check(Err(reason)),
+            },
+            _ => {
+                let routes = "The routes are /metrics, /metrics/groups, /livez and /readyz.\n";
+                return ("404 Not Found", routes.to_owned());
+            }
+        };
+        ("200 OK", if self.has_kafka_names { kafka_names::with_aliases(page) } else { page })
+    }
+
+    /// Whether this node has shards that serve.
+    fn has_shards(&self) -> bool {
+        self.status.phase() == Phase::Serving && self.status.broker.get().is_some()
+    }
+
+    async fn metrics(&self) -> String {
+        if self.has_shards() {
+            self.broker_refresh.run(SHARDS_WAIT, Rc::clone(&self.broker).refresh()).await;
+        }
+        let mut out = String::new();
+        node_page::put(&self.status, &mut out);
+        if let Some(node) = self.status.broker.get() {
+            self.broker.put(&self.status, node, &mut out);
+        }
+        out
+    }
+
+    /// Old offsets would hide a growing lag, so this page fails instead of repeating them.
+    async fn group_metrics(&self) -> Result<String, String> {
+        let Some(node) = self.status.broker.get().filter(|_| self.has_shards()) else {
+            return Ok(GroupPage::empty());
+        };
+        // Another broker may have taken over the groups and partitions of a fenced one.
+        let reports_lag = !Status::is_fenced(node);
+        match self.group_refresh.run(GROUPS_WAIT, Rc::clone(&self.groups).refresh(reports_lag)).await {
+            true => Ok(self.groups.text()),
+            false => Err("The shards did not report their groups in time.".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The phase of a node's life, and the liveness and readiness that follow from it.
+
+use crate::config::Config;
+use crate::shard::node::Node;
+use runtime::busy_time::BusyTime;
+use runtime::clock::{self, Nanos};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// A shard whose event loop has not run for this long fails the liveness check.
+const STALL_MAX: Duration = Duration::from_secs(30);
+
+/// The phases of a node, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Recovering,
+    Joining,
+    Serving,
+    Stopping,
+}
+
+/// What a shard reports about its thread.
+#[derive(Default)]
+pub(super) struct Pulse {
+    /// When the event loop last ran; 0 until the shard serves.
+    pub(super) ran_at_ns: AtomicU64,
+    pub(super) busy: OnceLock<BusyTime>,
+}
+
+/// The state that the node's threads publish to the metrics thread.
+pub(super) struct Status {
+    phase: AtomicU8,
+    started_at: Nanos,
+    pub(super) started_unix_ms: i64,
+    /// Set once a broker has opened its log directories.
+    pub(super) broker: OnceLock<Arc<Node>>,
+    /// Set on a node that is only a controller.
+    pub(super) controller_only: OnceLock<(Arc<Config>, Arc<quorum::Handle>)>,
+    pub(super) pulses: Vec<Pulse>,
+}
+
+impl Status {
+    pub(super) fn new(shards: usize) -> Self {
+        Self {
+            phase: AtomicU8::new(Phase::Recovering as u8),
+            started_at: clock::now(),
+            started_unix_ms: clock::unix_ms(),
+            broker: OnceLock::new(),
+            controller_only: OnceLock::new(),
+            pulses: (0..shards).map(|_| Pulse::default()).collect(),
+        }
+    }
+
+    pub(super) fn enter(&self, phase: Phase) {
+        self.phase.store(phase as u8, Relaxed);
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        let phases = [Phase::Recovering, Phase::Joining, Phase::Serving, Phase::Stopping];
+        phases[usize::from(self.phase.load(Relaxed))]
+    }
+
+    /// The controller of this process, in either role.
+    pub(super) fn controller(&self) -> Option<&quorum::Handle> {
+        let combined = self.broker.get().and_then(|node| node.controller.as_deref());
+        combined.or(self.controller_only.get().map(|(_, handle)| &**handle))
+    }
+
+    /// The time since the broker last had all committed metadata. Zero on a standalone broker.
+    pub(super) fn metadata_age(&self, node: &Node) -> Duration {
+        let as_of = Nanos(node.cluster.metadata_as_of_ns.load(Relaxed)).max(self.started_at);
+        Duration::from_nanos(if node.is_member() { clock::now().since(as_of) } else { 0 })
+    }
+
+    /// Whether the metadata is older than the broker's session timeout.
+    pub(super) fn is_stale(&self, node: &Node) -> bool {
+        node.config.member.as_ref().is_some_and(|member| self.metadata_age(node) > member.session)
+    }
+
+    /// Whether the controller has fenced the broker, or would have if it were reachable.
+    pub(super) fn is_fenced(node: &Node) -> bool {
+        node.is_member() && (!node.cluster.is_unfenced.load(Relaxed) || node.is_cut_off())
+    }
+
+    /// Fails only if a restart of this process can help. Other nodes never affect it.
+    pub(super) fn check_live(&self) -> Result<(), String> {
+        for (shard, pulse) in self.pulses.iter().enumerate() {
+            let ran_at = Nanos(pulse.ran_at_ns.load(Relaxed));
+            let stall = Duration::from_nanos(clock::now().since(ran_at));
+            if self.phase() == Phase::Serving && ran_at != Nanos(0) && stall > STALL_MAX {
+                return Err(format!("Shard {shard} has not run for {} s.", stall.as_secs()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with the reason why clients should not be sent to this node.
+    pub(super) fn check_ready(&self) -> Result<(), String> {
+        match self.phase() {
+            Phase::Recovering => return Err("The node is recovering its logs.".to_owned()),
+            Phase::Joining => {
+                return Err("The broker is waiting for the active controller to register and \
+                            unfence it."
+                    .to_owned());
+            }
+            Phase::Stopping => return Err("The node is stopping.".to_owned()),
+            Phase::Serving => self.check_live()?,
+        }
+        let Some(node) = self.broker.get() else {
+            let leader = self.controller().and_then(quorum::Handle::leader_id);
+            return leader.map(drop).ok_or_else(|| "The quorum has no leader.".to_owned());
+        };
+        if self.is_stale(node) {
+            let age_s = self.metadata_age(node).as_secs();
+            Err(format!("The metadata is stale: no active controller has responded for {age_s} s."))
+        } else if Self::is_fenced(node) {
+            Err("The broker is fenced.".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_shard_fails_both_checks_but_only_while_the_node_serves() {
+        let status = Status::new(2);
+        let long_ago = clock::now().0.saturating_sub(2 * STALL_MAX.as_nanos() as u64).max(1);
+        status.pulses[0].ran_at_ns.store(clock::now().0, Relaxed);
+        status.pulses[1].ran_at_ns.store(long_ago, Relaxed);
+        assert_eq!(status.check_live(), Ok(()));
+        status.enter(Phase::Serving);
+        assert!(status.check_live().unwrap_err().starts_with("Shard 1 has not run"));
+        assert_eq!(status.check_ready(), status.check_live());
+        status.enter(Phase::Stopping);
+        assert_eq!(status.check_live(), Ok(()));
+        assert_eq!(status.check_ready().unwrap_err(), "The node is stopping.");
+    }
+}

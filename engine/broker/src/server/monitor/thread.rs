@@ -1,0 +1,92 @@
+//! Starts and stops the metrics thread, and publishes the node's progress to it.
+
+use crate::config::Config;
+use crate::server::binding::bind_metrics;
+use crate::server::host_limits::METRICS_THREAD;
+use crate::server::monitor::http;
+use crate::server::monitor::routes::Routes;
+use crate::server::monitor::shard_link::ShardLink;
+use crate::server::monitor::status::{Phase, Status};
+use crate::shard::node::Node;
+use crate::shard::shard::{Message, Shard};
+use runtime::busy_time::BusyTime;
+use runtime::mailbox::MeshSeat;
+use runtime::socket::Listener;
+use runtime::threads::{RunningThread, Threads};
+use runtime::{clock, spawn, timer};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+const PULSE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The node's handle to its metrics port. Without `weir.metrics.listen` there is no thread.
+pub(crate) struct Monitor {
+    status: Arc<Status>,
+    running: Option<(Arc<Listener>, RunningThread)>,
+}
+
+impl Monitor {
+    /// Binds the port and serves it from now on. `seat` is the guest seat of the shards' mesh.
+    pub(crate) async fn start(
+        config: &Config,
+        shards: usize,
+        seat: MeshSeat<Message>,
+        threads: &mut Threads,
+    ) -> Result<Self, String> {
+        let status = Arc::new(Status::new(shards));
+        let Some(listener) = bind_metrics(config).await?.map(Arc::new) else {
+            return Ok(Self { status, running: None });
+        };
+        let (its_status, its_listener) = (Arc::clone(&status), Arc::clone(&listener));
+        let has_kafka_names = config.kafka_metric_names;
+        let serve = async move || {
+            let routes = Rc::new(Routes::new(its_status, ShardLink::open(seat), has_kafka_names));
+            http::serve(&its_listener, move |path| Rc::clone(&routes).respond(path)).await;
+        };
+        let thread = threads.start(METRICS_THREAD, serve).map_err(|error| error.to_string())?;
+        Ok(Self { status, running: Some((listener, thread)) })
+    }
+
+    pub(crate) fn address(&self) -> Option<SocketAddr> {
+        self.running.as_ref().and_then(|(listener, _)| listener.local_address().ok())
+    }
+
+    pub(crate) fn enter(&self, phase: Phase) {
+        self.status.enter(phase);
+    }
+
+    pub(crate) fn show_broker(&self, node: &Arc<Node>) {
+        let _ = self.status.broker.set(Arc::clone(node));
+    }
+
+    pub(crate) fn show_controller(&self, config: Arc<Config>, handle: Arc<quorum::Handle>) {
+        let _ = self.status.controller_only.set((config, handle));
+    }
+
+    /// Makes every shard report that its event loop runs.
+    pub(crate) async fn watch_shards(&self, first: &Rc<Shard>) {
+        for to in (0..first.mailbox.shards()).filter(|_| self.running.is_some()) {
+            let status = Arc::clone(&self.status);
+            let start = move |_: Rc<Shard>| async move {
+                let _ = status.pulses[to].busy.set(BusyTime::of_this_thread());
+                spawn(async move {
+                    loop {
+                        status.pulses[to].ran_at_ns.store(clock::now().0, Relaxed);
+                        timer::sleep(PULSE_INTERVAL).await;
+                    }
+                });
+            };
+            first.call(to, start).await;
+        }
+    }
+
+    pub(crate) async fn stop(self) {
+        if let Some((listener, thread)) = self.running {
+            listener.shutdown();
+            thread.join().await;
+        }
+    }
+}

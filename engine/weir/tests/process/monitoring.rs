@@ -1,0 +1,260 @@
+//! What the metrics port reports while a node starts, serves, fails and loses its quorum.
+
+use crate::common::logged::temporary;
+use crate::common::{Broker, Client, batch, fetch_all, free_port, weir};
+use model::ErrorCode;
+use runtime::fs::TemporaryDir;
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+use wire::messages::*;
+
+/// The status and body of a response, or `None` if the port is closed.
+fn get(port: u16, path: &str) -> Option<(u16, String)> {
+    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
+    write!(stream, "GET {path} HTTP/1.1\r\n\r\n").ok()?;
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    Some((head[9..12].parse().unwrap(), body.to_owned()))
+}
+
+/// A page in which every series is declared, and none is repeated.
+fn page(port: u16, path: &str) -> String {
+    let (status, body) = get(port, path).unwrap();
+    assert_eq!(status, 200, "{body}");
+    let (mut seen, mut family) = (BTreeSet::new(), "no family");
+    for line in body.lines().filter(|line| !line.starts_with("# HELP ")) {
+        let (series, _) = line.rsplit_once(' ').unwrap();
+        family = series.strip_prefix("# TYPE ").unwrap_or(family);
+        assert!(series.contains(family) && seen.insert(series), "{line}");
+    }
+    body
+}
+
+/// The sum of the samples that start with `prefix`.
+fn sum(page: &str, prefix: &str) -> f64 {
+    let samples = page.lines().filter(|line| line.starts_with(prefix));
+    samples.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()).sum()
+}
+
+#[track_caller]
+fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + Duration::from_secs(120);
+    loop {
+        if let Some(result) = attempt() {
+            return result;
+        }
+        assert!(Instant::now() < until, "the condition never became true");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn standalone(settings: &[&str]) -> (Broker, u16) {
+    let port = free_port();
+    let listen = format!("--weir.metrics.listen=127.0.0.1:{port}");
+    (Broker::start(&[&[&*listen, "--weir.shards", "2"], settings].concat()), port)
+}
+
+/// Commits `offset` for the partitions of topic `t`, if this broker is the coordinator.
+fn commit(client: &mut Client, group: &str, partitions: i32, offset: i64) -> Option<()> {
+    let find = FindCoordinatorRequest { key: group.to_owned(), ..Default::default() };
+    let _: FindCoordinatorResponse = client.ask(&find, 0);
+    let partition = |partition_index| OffsetCommitPartition {
+        partition_index,
+        committed_offset: offset,
+        ..Default::default()
+    };
+    let partitions = (0..partitions).map(partition).collect();
+    let topics = vec![OffsetCommitTopic { name: "t".to_owned(), partitions, ..Default::default() }];
+    let request = OffsetCommitRequest { group_id: group.to_owned(), topics, ..Default::default() };
+    let response: OffsetCommitResponse = client.ask(&request, 8);
+    response.topics[0].partitions.iter().all(|one| one.error_code == 0).then_some(())
+}
+
+/// A node of a cluster. Dropping it is kill -9.
+struct Node {
+    child: Child,
+    port: u16,
+    metrics: u16,
+    _dir: TemporaryDir,
+}
+
+impl Node {
+    fn start(id: usize, roles: &str, controllers: &[u16]) -> Self {
+        let (port, metrics, dir) = (free_port(), free_port(), temporary());
+        let servers: Vec<_> = controllers.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let listeners = match roles {
+            "broker" => format!("127.0.0.1:{port}"),
+            "controller" => format!("CONTROLLER://{}", servers[id - 1]),
+            _ => format!("127.0.0.1:{port},CONTROLLER://{}", servers[id - 1]),
+        };
+        let mut command = weir(&[
+            &format!("--process.roles={roles}"),
+            &format!("--node.id={id}"),
+            &format!("--controller.quorum.bootstrap.servers={}", servers.join(",")),
+            &format!("--listeners={listeners}"),
+            &format!("--log.dirs={}", dir.path().display()),
+            &format!("--weir.metrics.listen=127.0.0.1:{metrics}"),
+            "--weir.shards=1",
+        ]);
+        let child = command.stdout(Stdio::null()).spawn().unwrap();
+        Self { child, port, metrics, _dir: dir }
+    }
+
+    fn until_readyz(&self, status: u16, reason: &str) {
+        let is_wanted = |got: &(u16, String)| got.0 == status && got.1.contains(reason);
+        eventually(|| get(self.metrics, "/readyz").filter(is_wanted));
+        assert_eq!(get(self.metrics, "/livez").unwrap().0, 200);
+    }
+
+    fn client(&self) -> Client {
+        Client::connect(&format!("127.0.0.1:{}", self.port)).patient()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn traffic_errors_and_latency_are_counted_by_topic_and_api() {
+    let (broker, port) = standalone(&["--weir.metrics.names=kafka", "--message.max.bytes=2000"]);
+    let (mut client, records) = (broker.client(), batch(3, 100));
+    client.create("t", 1);
+    assert_eq!(client.try_create("t", 1), ErrorCode::TopicAlreadyExists);
+    for _ in 0..5 {
+        assert_eq!(client.produce("t", -1, &records).unwrap().0, 0);
+        // A scrape drains the shards' counts, which must lose none.
+        page(port, "/metrics");
+    }
+    assert_ne!(client.produce("t", -1, &batch(3, 1000)).unwrap().0, 0);
+    assert_ne!(client.produce("missing", -1, &records).unwrap().0, 0);
+    assert_eq!(fetch_all(&mut client, 0, 0).0.len(), 5);
+    assert_eq!(fetch_all(&mut client, 0, 99).1, ErrorCode::OffsetOutOfRange);
+    let (metrics, bytes) = (page(port, "/metrics"), 5.0 * records.len() as f64);
+    for (series, wanted) in [
+        (r#"weir_topic_bytes_in_total{topic="t"}"#, bytes),
+        (r#"weir_topic_bytes_out_total{topic="t"}"#, bytes),
+        (r#"weir_topic_records_in_total{topic="t"}"#, 15.0),
+        (r#"weir_topic_requests_total{topic="t",api="Produce"}"#, 6.0),
+        (r#"weir_topic_failed_requests_total{topic="t""#, 2.0),
+        (r#"weir_requests_failed_total{api="Produce"}"#, 2.0),
+        (r#"weir_request_errors_total{api="Produce",error="MESSAGE_TOO_LARGE"}"#, 1.0),
+        (r#"weir_request_errors_total{api="Fetch",error="OFFSET_OUT_OF_RANGE"}"#, 1.0),
+        (r#"weir_request_errors_total{api="CreateTopics",error="TOPIC_ALREADY_EXISTS"}"#, 1.0),
+        (r#"weir_request_seconds_count{api="Produce"}"#, 7.0),
+        (r#"kafka_server_brokertopicmetrics_messagesin_total{topic="t"}"#, 15.0),
+        ("kafka_controller_kafkacontroller_activecontrollercount ", 1.0),
+        ("weir_listener_connections", 1.0),
+        ("weir_partitions_led ", 1.0),
+        ("weir_ready ", 1.0),
+    ] {
+        assert_eq!(sum(&metrics, series), wanted, "{series}");
+    }
+    assert!(sum(&metrics, "weir_shard_busy_seconds_total") > 0.0);
+    assert!(!metrics.contains("missing"));
+}
+
+#[test]
+fn topics_beyond_the_first_thousand_share_one_series() {
+    let (broker, port) = standalone(&[]);
+    let mut client = broker.client().patient();
+    let names: Vec<String> = (0..1010).map(|number| format!("t{number}")).collect();
+    let topic = |name: &String| CreatableTopic { name: name.clone(), ..Default::default() };
+    let topics = names.iter().map(topic).collect();
+    let create = CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
+    let _: CreateTopicsResponse = client.ask(&create, 7);
+    // A rejected batch counts for its topic and needs no disk.
+    names.iter().for_each(|name| assert_ne!(client.produce(name, 1, b"no batch").unwrap().0, 0));
+    let metrics = page(port, "/metrics");
+    assert_eq!(metrics.matches("\nweir_topic_bytes_in_total{").count(), 1001);
+    assert_eq!(sum(&metrics, "weir_topic_requests_total{"), 1010.0);
+    assert_eq!(sum(&metrics, "weir_topic_requests_total{topic=\"(other)\""), 10.0);
+}
+
+#[test]
+fn idle_connections_do_not_block_the_port_and_group_names_stay_text() {
+    let (broker, port) = standalone(&[]);
+    let mut client = broker.client();
+    client.create("t", 1);
+    eventually(|| commit(&mut client, "<b>\x1b[2J\"\n", 1, 0));
+    runtime::process::raise_open_files();
+    let idle: Vec<_> = (0..1000).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
+    assert_eq!(get(port, "/readyz").unwrap(), (200, "ok\n".to_owned()));
+    assert!(sum(&page(port, "/metrics"), "process_open_fds") < 500.0);
+    let groups = page(port, "/metrics/groups");
+    assert!(groups.contains(r#"weir_group_epoch{group="<b>\\u{1b}[2J\"\n"}"#), "{groups}");
+    drop(idle);
+}
+
+#[test]
+fn every_role_responds_before_it_is_ready() {
+    let controllers = [free_port()];
+    let broker = Node::start(2, "broker", &controllers);
+    broker.until_readyz(503, "waiting for the active controller");
+    let metrics = page(broker.metrics, "/metrics");
+    assert!(metrics.contains("\nweir_ready 0\n") && metrics.contains("\nweir_broker_fenced 1\n"));
+    page(broker.metrics, "/metrics/groups");
+    let controller = Node::start(1, "controller", &controllers);
+    controller.until_readyz(200, "ok");
+    broker.until_readyz(200, "ok");
+    let active = |page: &String| sum(page, "weir_cluster_brokers{state=\"active\"}") == 1.0;
+    let metrics = eventually(|| Some(page(controller.metrics, "/metrics")).filter(active));
+    assert_eq!(sum(&metrics, "weir_controller_active "), 1.0);
+    let mut client = broker.client();
+    client.create("t", 1);
+    assert_eq!(client.try_create("t", 1), ErrorCode::TopicAlreadyExists);
+    let metrics = page(broker.metrics, "/metrics");
+    assert_eq!(sum(&metrics, "weir_requests_failed_total{api=\"CreateTopics\"}"), 1.0);
+    assert_eq!(sum(&metrics, "weir_controller_known "), 1.0);
+}
+
+#[test]
+fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
+    let controllers = [(); 3].map(|()| free_port());
+    let mut nodes: Vec<_> = (1..=3).map(|id| Node::start(id, "broker,controller", &controllers)).collect();
+    nodes.iter().for_each(|node| node.until_readyz(200, "ok"));
+    let mut clients: Vec<Client> = nodes.iter().map(Node::client).collect();
+    let placed = |partition_index| CreatableReplicaAssignment {
+        partition_index,
+        broker_ids: vec![partition_index + 1],
+    };
+    let assignments = (0..3).map(placed).collect();
+    let topics = vec![CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() }];
+    let _: CreateTopicsResponse = clients[0].ask(&CreateTopicsRequest { topics, ..Default::default() }, 7);
+    let mut builder = model::BatchBuilder::default();
+    let an_hour_ago = runtime::clock::unix_ms() - 3_600_000;
+    builder.begin(an_hour_ago);
+    for _ in 0..10 {
+        builder.push(an_hour_ago, None, Some(b"value"), &[]);
+    }
+    let records = builder.finish(model::Compression::None).to_vec();
+    for (partition, client) in (0..).zip(&mut clients) {
+        eventually(|| {
+            let frame = client.produce_frame("t", -1, &[(partition, &records)]);
+            client.send(&frame);
+            (client.produced()?[0].1 == 0).then_some(())
+        });
+    }
+    eventually(|| clients.iter_mut().find_map(|client| commit(client, "g", 3, 4)));
+    let of_all = |path| nodes.iter().map(|node| page(node.metrics, path)).collect::<String>();
+    let is_dated = |pages: &String| sum(pages, "weir_group_lag_seconds{") >= 3.0 * 3600.0;
+    let groups = eventually(|| Some(of_all("/metrics/groups")).filter(is_dated));
+    assert_eq!(groups.matches("\nweir_group_lag_records{").count(), 3);
+    assert_eq!(sum(&groups, "weir_group_lag_records{group=\"g\""), 18.0);
+    let metrics = of_all("/metrics");
+    assert_eq!((sum(&metrics, "weir_controller_active "), sum(&metrics, "weir_metadata_stale ")), (1.0, 0.0));
+
+    nodes.truncate(1);
+    nodes[0].until_readyz(503, "metadata is stale");
+    let wanted = ["metadata_stale 1", "broker_fenced 1", "controller_active 0", "controller_known 0", "ready 0"];
+    eventually(|| {
+        let metrics = page(nodes[0].metrics, "/metrics");
+        wanted.iter().all(|line| metrics.contains(&format!("\nweir_{line}\n"))).then_some(())
+    });
+}
