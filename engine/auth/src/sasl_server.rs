@@ -119,7 +119,11 @@ impl SaslServer {
 }
 
 /// The user of a message of PLAIN.
-fn plain(message: &[u8], passwords: &BTreeMap<String, String>, claimed_user: &mut Option<String>) -> Result<String, String> {
+fn plain(
+    message: &[u8],
+    passwords: &BTreeMap<String, String>,
+    claimed_user: &mut Option<String>,
+) -> Result<String, String> {
     let text = std::str::from_utf8(message).map_err(|_| "the PLAIN message is malformed")?;
     let parts: Vec<&str> = text.split('\0').collect();
     let [acts_for, user, password] = parts[..] else {

@@ -223,7 +223,13 @@ fn security_change(state: &State, record: &MetadataRecord) -> Option<String> {
     Some(match record {
         R::AccessControlEntryRecord(new) => {
             let resource = (new.resource_type, new.pattern_type, new.resource_name.as_str());
-            let acl = Acl::stored(resource, &new.principal, &new.host, new.operation, new.permission_type);
+            let acl = Acl::stored(
+                resource,
+                &new.principal,
+                &new.host,
+                new.operation,
+                new.permission_type,
+            );
             acl_change("Created an ACL.", &acl.ok()?)
         }
         R::RemoveAccessControlEntryRecord(removed) => {
@@ -307,8 +313,11 @@ mod tests {
             ..Default::default()
         };
         for (replicas, expected) in [([1, 2, 4], "Completed"), ([1, 2, 3], "Cancelled")] {
-            let events = events(vec![assign(&[1, 2, 4, 3], &[4], &[3]), assign(&replicas, &[], &[])]);
-            assert!(events[0].1.starts_with("Started") && events[0].1.ends_with("adding=4 removing=3"));
+            let events =
+                events(vec![assign(&[1, 2, 4, 3], &[4], &[3]), assign(&replicas, &[], &[])]);
+            assert!(
+                events[0].1.starts_with("Started") && events[0].1.ends_with("adding=4 removing=3")
+            );
             assert!(events[1].1.starts_with(expected), "{events:?}");
         }
     }

@@ -372,7 +372,12 @@ impl Controller {
         *added += i64::from(more);
         if !validate_only {
             let (topic, partitions) = (&self.state.topics[&id].name, count + more);
-            let text = model::log_event!("Added partitions.", topic = topic, partitions = partitions, previous = count);
+            let text = model::log_event!(
+                "Added partitions.",
+                topic = topic,
+                partitions = partitions,
+                previous = count
+            );
             self.events.push(EventKind::Change, text);
             let new = replicas.into_iter().zip(count..);
             let records: Vec<_> =

@@ -91,7 +91,13 @@ fn heartbeat(groups: &mut GroupCoordinator, group_type: &str, member_epoch: i32)
         }
         "share" => {
             let rack_id = None;
-            let request = ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, rack_id, subscribed_topic_names };
+            let request = ShareGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                member_epoch,
+                rack_id,
+                subscribed_topic_names,
+            };
             groups.share_heartbeat(NOW, &request, &client, &topics).member_epoch
         }
         _ => {

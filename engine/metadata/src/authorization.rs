@@ -191,12 +191,14 @@ impl InParts for DeleteTopicsRequest {
             if may(Operation::Describe) && !(permits.is_there)(&called) {
                 return None;
             }
-            (!permits.require(Operation::Delete, Kind::Topic, &called)).then(|| DeletableTopicResult {
-                // By its id alone nobody learns what a topic is called.
-                name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
-                topic_id,
-                error_code: error.code(),
-                error_message: why(error),
+            (!permits.require(Operation::Delete, Kind::Topic, &called)).then(|| {
+                DeletableTopicResult {
+                    // By its id alone nobody learns what a topic is called.
+                    name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
+                    topic_id,
+                    error_code: error.code(),
+                    error_message: why(error),
+                }
             })
         };
         let mut responses = take_out(&mut self.topic_names, String::clone, |name| {
@@ -291,7 +293,8 @@ mod tests {
         let name_of =
             |id| named.iter().find(|(known, _)| *known == id).map(|(_, name)| (*name).to_owned());
         let is_there = |name: &str| name != "gone";
-        let permits = Permits { may: &may, on_denied: &|_, _, _| (), name_of: &name_of, is_there: &is_there };
+        let permits =
+            Permits { may: &may, on_denied: &|_, _, _| (), name_of: &name_of, is_there: &is_there };
         let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
         let mut asked =
             CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };

@@ -206,7 +206,12 @@ impl Node {
         (self.settings.report)(Report::Closed { peer, reason });
     }
 
-    pub(crate) fn on_login_failed(&self, peer: Option<SocketAddr>, attempt: Attempt<'_>, reason: &str) {
+    pub(crate) fn on_login_failed(
+        &self,
+        peer: Option<SocketAddr>,
+        attempt: Attempt<'_>,
+        reason: &str,
+    ) {
         self.handle.refusals.failed_logins.fetch_add(1, Ordering::Relaxed);
         let listener = &self.settings.listener;
         (self.settings.report)(Report::LoginFailed { listener, peer, attempt, reason });
@@ -344,7 +349,9 @@ impl Node {
             let fenced = brokers.values().filter(|broker| broker.fenced).count();
             status.fenced_brokers.store(fenced as u64, Ordering::Relaxed);
             status.active_brokers.store((brokers.len() - fenced) as u64, Ordering::Relaxed);
-            status.offline_partitions.store(state.offline_partition_count() as u64, Ordering::Relaxed);
+            status
+                .offline_partitions
+                .store(state.offline_partition_count() as u64, Ordering::Relaxed);
         }
         status.is_active.store(active.is_some(), Ordering::Relaxed);
         status.leader_id.store(leader, Ordering::Relaxed);

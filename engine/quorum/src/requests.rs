@@ -52,7 +52,11 @@ pub(crate) async fn decide<R: ControllerRequest>(node: &Node, asked: &R) -> R::R
 }
 
 /// The same, and names the client in the log lines of an admin request.
-async fn decide_as<R: ControllerRequest>(node: &Node, who: Option<&Identity>, asked: &R) -> R::Response {
+async fn decide_as<R: ControllerRequest>(
+    node: &Node,
+    who: Option<&Identity>,
+    asked: &R,
+) -> R::Response {
     let decide = |controller: &mut Controller| {
         let before = controller.end();
         let voters = node.voters().1.iter().map(|voter| voter.id).collect();
@@ -96,8 +100,11 @@ async fn decide_for<R: ControllerRequest>(
         let on_denied = |operation, kind, name: &str| {
             node.on_denied((who, R::KEY), operation, (kind, name), is_first.replace(false));
         };
-        let permits = Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there };
-        match to_cluster(R::KEY).is_none_or(|needed| permits.require(needed, Kind::Cluster, CLUSTER)) {
+        let permits =
+            Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there };
+        match to_cluster(R::KEY)
+            .is_none_or(|needed| permits.require(needed, Kind::Cluster, CLUSTER))
+        {
             true => Ok(asked.withhold(&permits)),
             false => Err(ErrorCode::ClusterAuthorizationFailed),
         }

@@ -365,7 +365,12 @@ async fn decide_any(
     let may = || to_cluster(key).is_none_or(|operation| require(node, who, key, operation));
     let log_change = |sentence: &str, id: i32, error_code: i16| {
         if error_code == 0 {
-            node.info(&log_event!(sentence, controller = id, principal = who.principal, address = who.host));
+            node.info(&log_event!(
+                sentence,
+                controller = id,
+                principal = who.principal,
+                address = who.host
+            ));
         }
     };
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();

@@ -80,11 +80,14 @@ impl Identities {
     /// the entries with the same key algorithm, only the first is ever presented.
     pub(crate) fn expiry_unix_seconds(&self) -> Option<i64> {
         let is_presented = |(index, entry): &(usize, &Arc<CertifiedKey>)| {
-            self.entries[..*index].iter().all(|first| first.key.algorithm() != entry.key.algorithm())
+            self.entries[..*index]
+                .iter()
+                .all(|first| first.key.algorithm() != entry.key.algorithm())
         };
         let presented = self.entries.iter().enumerate().filter(is_presented);
         let certificates = presented.flat_map(|(_, entry)| parsed_chain(entry));
-        let expiries = certificates.map(|one| one.tbs_certificate().validity().not_after.to_unix_duration());
+        let expiries =
+            certificates.map(|one| one.tbs_certificate().validity().not_after.to_unix_duration());
         expiries.min().map(|expiry| expiry.as_secs() as i64)
     }
 

@@ -155,7 +155,11 @@ fn fail(code: u8, format: Format, why: &str) -> ExitCode {
         Format::Text => drop(writeln!(std::io::stderr(), "weir: {}", printable(why))),
         Format::Json => {
             logging::set_format(format);
-            logging::line(Level::Error, "server", &model::log_event!("The node failed.", error = why));
+            logging::line(
+                Level::Error,
+                "server",
+                &model::log_event!("The node failed.", error = why),
+            );
             logging::flush();
         }
     }

@@ -41,7 +41,8 @@ fn scrape(address: &str) -> Result<String, String> {
 
 /// The CPU time in ms of the metrics thread, and of all other threads.
 fn cpu_ms(pid: u32) -> Result<[f64; 2], String> {
-    let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).map_err(|error| error.to_string())?;
+    let tasks =
+        std::fs::read_dir(format!("/proc/{pid}/task")).map_err(|error| error.to_string())?;
     let mut sums = [0.0; 2];
     for task in tasks.flatten() {
         let read = |file| steps::read(&task.path().join(file)).unwrap_or_default();

@@ -105,7 +105,8 @@ impl Authorizer {
         let Some((asker, _)) = &self.looked_up else { return };
         let Some(key) = ApiKey::from_code(self.api_key) else { return };
         if !is_allowed {
-            let hash = rustc_hash::FxBuildHasher.hash_one((operation.number(), kind.number(), name)) | 1;
+            let hash =
+                rustc_hash::FxBuildHasher.hash_one((operation.number(), kind.number(), name)) | 1;
             match self.last_denied.swap(hash, Ordering::Relaxed) {
                 0 => asker.counts.on_denied(key),
                 last if last == hash => return,
@@ -148,7 +149,10 @@ impl Authorizer {
     }
 
     pub(crate) fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
-        allowed(self.require(operation, Kind::Cluster, CLUSTER), ErrorCode::ClusterAuthorizationFailed)
+        allowed(
+            self.require(operation, Kind::Cluster, CLUSTER),
+            ErrorCode::ClusterAuthorizationFailed,
+        )
     }
 
     pub(crate) fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
@@ -158,7 +162,11 @@ impl Authorizer {
 
     /// Whether it may make a topic of this name: such, or any.
     pub(crate) fn create_topic(&self, name: &str) -> Result<(), ErrorCode> {
-        if self.may_on_cluster(Operation::Create) { Ok(()) } else { self.topic(Operation::Create, name) }
+        if self.may_on_cluster(Operation::Create) {
+            Ok(())
+        } else {
+            self.topic(Operation::Create, name)
+        }
     }
 
     /// Whether there is a topic that it may write to: who writes nowhere needs no producer id.
@@ -184,8 +192,7 @@ impl Authorizer {
         let (mut hidden, mut last) = (BTreeSet::new(), None);
         for topic in topics.filter_map(|topic| image.named(topic)) {
             // Its partitions come one after the other.
-            if last.replace(topic.id) != Some(topic.id)
-            {
+            if last.replace(topic.id) != Some(topic.id) {
                 // `why_unseen` reports a denial, when the response needs the error.
                 if !self.may(operation, Kind::Topic, &topic.name) {
                     hidden.insert(topic.id);
@@ -246,7 +253,12 @@ impl Authorizer {
         let name_of = |id| image.by_id.get(&id).map(|topic| topic.name.to_string());
         let is_there = |name: &str| image.topic(name).is_some();
         let on_denied = |operation, kind, name: &str| self.report(false, operation, kind, name);
-        asked.withhold(&Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there })
+        asked.withhold(&Permits {
+            may: &may,
+            on_denied: &on_denied,
+            name_of: &name_of,
+            is_there: &is_there,
+        })
     }
 
     /// What it may do to a topic, as bits by Kafka's numbers.

@@ -101,7 +101,11 @@ impl<'a> Topics<'a> {
     }
 
     /// Has the controller of this standalone broker decide an authorized request.
-    pub(crate) async fn decide<R: ControllerRequest>(self, request: R, client: auth::Identity) -> R::Response {
+    pub(crate) async fn decide<R: ControllerRequest>(
+        self,
+        request: R,
+        client: auth::Identity,
+    ) -> R::Response {
         standalone_controller::decide(self.0, request, Some(client)).await
     }
 }

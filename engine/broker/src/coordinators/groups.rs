@@ -4,7 +4,9 @@ use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Wri
 use crate::coordinators::stranded_offsets;
 use crate::observe::logging::{Level, event, line, put_field};
 use crate::shard::shard::Shard;
-use coordinator::{Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record};
+use coordinator::{
+    Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record,
+};
 use metadata::image::MetadataImage;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{ErrorCode, LeaderEpoch, Marker, ProducerId, TopicId, TopicPartition};
@@ -102,7 +104,13 @@ impl Machine for GroupCoordinator {
 
 fn log_rebalance(rebalance: RebalanceEvent) {
     let RebalanceEvent { group, group_type, epoch, reason, member, client_reason } = rebalance;
-    let mut text = event!("A group is rebalancing.", group = group, group_type = group_type, epoch = epoch, reason = reason);
+    let mut text = event!(
+        "A group is rebalancing.",
+        group = group,
+        group_type = group_type,
+        epoch = epoch,
+        reason = reason
+    );
     for (key, value) in [("member", member), ("client_reason", client_reason)] {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
             put_field(&mut text, key, &value);

@@ -19,7 +19,11 @@ use wire::messages::{CreatableTopic, CreatableTopicConfig};
 use wire::metadata_records::MetadataRecord;
 
 /// Decides a request. When this returns, its changes are durable and visible on every shard.
-pub(crate) async fn decide<R: ControllerRequest>(shard: &Rc<Shard>, request: R, client: Option<Identity>) -> R::Response {
+pub(crate) async fn decide<R: ControllerRequest>(
+    shard: &Rc<Shard>,
+    request: R,
+    client: Option<Identity>,
+) -> R::Response {
     let on_first_shard = |shard: Rc<Shard>| async move {
         let (mut slice, mut response) = (Slice::begin(), None);
         let decision = async |controller: &mut Controller| {

@@ -49,7 +49,8 @@ impl Request {
 
     /// The client's principal and address, for the log.
     pub(crate) fn identity(&self) -> Identity {
-        let anonymous = || Identity { principal: ANONYMOUS.to_owned(), host: address_of(self.peer) };
+        let anonymous =
+            || Identity { principal: ANONYMOUS.to_owned(), host: address_of(self.peer) };
         self.asker.as_ref().map_or_else(anonymous, |asker| Identity::clone(&asker.who))
     }
 

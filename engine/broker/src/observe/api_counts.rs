@@ -68,7 +68,8 @@ impl ApiCounts {
 
     /// Counts a request that `shard` has worked on from `started` until now.
     pub(crate) fn on_completed(&self, shard: usize, key: ApiKey, started: Nanos) {
-        let (ns, latencies) = (clock::now().since(started), &self.latencies[shard * KEYS + key as usize]);
+        let (ns, latencies) =
+            (clock::now().since(started), &self.latencies[shard * KEYS + key as usize]);
         let add = |counter: &AtomicU64, more| counter.store(counter.load(Relaxed) + more, Relaxed);
         add(&latencies.buckets[BOUNDS_US.partition_point(|bound| bound * 1000 < ns)], 1);
         add(&latencies.sum_ns, ns);
@@ -82,8 +83,10 @@ impl ApiCounts {
         }
         put_header(out, "weir_request_errors_total");
         for api in APIS {
-            let counts = self.errors[api.key as usize * CODES..].iter().map(|one| one.load(Relaxed));
-            for (error, count) in ErrorCode::ALL.iter().zip(counts).filter(|(_, count)| *count > 0) {
+            let counts =
+                self.errors[api.key as usize * CODES..].iter().map(|one| one.load(Relaxed));
+            for (error, count) in ErrorCode::ALL.iter().zip(counts).filter(|(_, count)| *count > 0)
+            {
                 let labels = format!("api=\"{}\",error=\"{}\"", api.name, error.name());
                 let _ = writeln!(out, "weir_request_errors_total{{{labels}}} {count}");
             }
@@ -103,8 +106,12 @@ impl ApiCounts {
         let (api, mut count) = (key.api().name, 0);
         for (at, in_bucket) in buckets.into_iter().enumerate() {
             count += in_bucket;
-            let bound = BOUNDS_US.get(at).map_or("+Inf".to_owned(), |us| (*us as f64 / 1e6).to_string());
-            let _ = writeln!(out, "weir_request_seconds_bucket{{api=\"{api}\",le=\"{bound}\"}} {count}");
+            let bound =
+                BOUNDS_US.get(at).map_or("+Inf".to_owned(), |us| (*us as f64 / 1e6).to_string());
+            let _ = writeln!(
+                out,
+                "weir_request_seconds_bucket{{api=\"{api}\",le=\"{bound}\"}} {count}"
+            );
         }
         let sum_s = shards().map(|one| one.sum_ns.load(Relaxed)).sum::<u64>() as f64 / 1e9;
         let _ = writeln!(out, "weir_request_seconds_sum{{api=\"{api}\"}} {sum_s}");
@@ -122,7 +129,8 @@ mod tests {
     #[test]
     fn nested_errors_count_each_and_their_request_once() {
         let counts = ApiCounts::new(2);
-        let partition = |error_code| ListOffsetsPartitionResponse { error_code, ..Default::default() };
+        let partition =
+            |error_code| ListOffsetsPartitionResponse { error_code, ..Default::default() };
         let partitions = [0, 3, 3, 30_000, -7].map(partition).to_vec();
         let topics = vec![ListOffsetsTopicResponse { name: "t".to_owned(), partitions }];
         counts.on_response(&ListOffsetsResponse { topics, ..Default::default() });

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn any_name_stays_one_value() {
-        let names = ["", "7", "a b", "x. level=ERROR", "\"}\n{\\", "\0\x1b\u{9b}\u{2028}e\u{301}😀"];
+        let names =
+            ["", "7", "a b", "x. level=ERROR", "\"}\n{\\", "\0\x1b\u{9b}\u{2028}e\u{301}😀"];
         for name in names {
             let expected = json!({
                 "time": "t", "level": "INFO", "component": "api", "message": "One. Two.",

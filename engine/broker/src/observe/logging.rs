@@ -287,8 +287,11 @@ pub(crate) fn limited(
             all.retain(|_, recent| now < recent.since + QUIET);
         }
         // Peers beyond the limit share one entry.
-        let key =
-            if all.len() >= CAUSES_MAX && !all.contains_key(&key) { (level, cause, None) } else { key };
+        let key = if all.len() >= CAUSES_MAX && !all.contains_key(&key) {
+            (level, cause, None)
+        } else {
+            key
+        };
         let new = || Recent { since: now, lines: 0, suppressed: Arc::default() };
         let recent = all.entry(key).or_insert_with(new);
         if now >= recent.since + QUIET {

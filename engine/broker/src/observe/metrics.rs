@@ -40,11 +40,7 @@ pub const METRICS: &[Metric] = &[
         "node_id,roles",
         "Always 1. The roles are those of process.roles, or standalone.",
     ),
-    gauge(
-        "weir_ready",
-        "",
-        "1 if /readyz succeeds, otherwise 0.",
-    ),
+    gauge("weir_ready", "", "1 if /readyz succeeds, otherwise 0."),
     gauge(
         "weir_broker_fenced",
         "",
@@ -68,11 +64,7 @@ pub const METRICS: &[Metric] = &[
         "",
         "1 on the active controller and on a standalone broker, otherwise 0.",
     ),
-    gauge(
-        "weir_controller_known",
-        "",
-        "1 if this node knows an active controller, otherwise 0.",
-    ),
+    gauge("weir_controller_known", "", "1 if this node knows an active controller, otherwise 0."),
     gauge(
         "weir_quorum_epoch",
         "",
@@ -88,11 +80,7 @@ pub const METRICS: &[Metric] = &[
         "",
         "High watermark of the metadata log on this controller.",
     ),
-    gauge(
-        "weir_quorum_end_offset",
-        "",
-        "End offset of the metadata log on this controller.",
-    ),
+    gauge("weir_quorum_end_offset", "", "End offset of the metadata log on this controller."),
     gauge(
         "weir_cluster_brokers",
         "state",
@@ -109,11 +97,7 @@ pub const METRICS: &[Metric] = &[
         "Clean and unclean partition leader elections by this controller.",
     ),
     // Requests and traffic.
-    counter(
-        "weir_requests_total",
-        "api",
-        "Requests received, by API.",
-    ),
+    counter("weir_requests_total", "api", "Requests received, by API."),
     counter(
         "weir_requests_failed_total",
         "api",
@@ -153,11 +137,7 @@ pub const METRICS: &[Metric] = &[
         "topic",
         "Bytes of batches sent to consumers, without replication.",
     ),
-    counter(
-        "weir_topic_records_in_total",
-        "topic",
-        "Records in accepted batches.",
-    ),
+    counter("weir_topic_records_in_total", "topic", "Records in accepted batches."),
     counter(
         "weir_topic_requests_total",
         "topic,api",
@@ -174,27 +154,15 @@ pub const METRICS: &[Metric] = &[
         "",
         "Age of the oldest open transaction that this broker coordinates, or 0.",
     ),
-    counter(
-        "weir_dead_letters_total",
-        "",
-        "Records written to dead letter queues.",
-    ),
+    counter("weir_dead_letters_total", "", "Records written to dead letter queues."),
     counter(
         "weir_dead_letters_lost_total",
         "",
         "Archived records that could not be written to their dead letter queue.",
     ),
     // Connections and security.
-    gauge(
-        "weir_connections",
-        "",
-        "Number of open client connections.",
-    ),
-    gauge(
-        "weir_connections_max",
-        "",
-        "Maximum number of client connections.",
-    ),
+    gauge("weir_connections", "", "Number of open client connections."),
+    gauge("weir_connections_max", "", "Maximum number of client connections."),
     gauge(
         "weir_listener_connections",
         "listener",
@@ -216,16 +184,8 @@ pub const METRICS: &[Metric] = &[
         "Time until the first certificate in the listener's chain expires; negative afterwards.",
     ),
     // Partitions and replication.
-    gauge(
-        "weir_partitions",
-        "",
-        "Replicas that are assigned to this broker.",
-    ),
-    gauge(
-        "weir_partitions_led",
-        "",
-        "Partitions that this broker leads (Kafka's LeaderCount).",
-    ),
+    gauge("weir_partitions", "", "Replicas that are assigned to this broker."),
+    gauge("weir_partitions_led", "", "Partitions that this broker leads (Kafka's LeaderCount)."),
     gauge(
         "weir_partitions_under_replicated",
         "",
@@ -269,11 +229,7 @@ pub const METRICS: &[Metric] = &[
         "",
         "Largest lag of a fetching follower of a partition that this broker leads.",
     ),
-    counter(
-        "weir_refilled_bytes_total",
-        "",
-        "Corrupt bytes repaired from another replica.",
-    ),
+    counter("weir_refilled_bytes_total", "", "Corrupt bytes repaired from another replica."),
     counter(
         "weir_given_up_records_total",
         "",
@@ -301,21 +257,13 @@ pub const METRICS: &[Metric] = &[
         "dir",
         "1 if the log directory is offline after a failure, otherwise 0.",
     ),
-    gauge(
-        "weir_directory_total_bytes",
-        "dir",
-        "Size of the log directory's file system.",
-    ),
+    gauge("weir_directory_total_bytes", "dir", "Size of the log directory's file system."),
     gauge(
         "weir_directory_free_bytes",
         "dir",
         "Usable free space on the log directory's file system.",
     ),
-    gauge(
-        "weir_shards",
-        "",
-        "Number of shards.",
-    ),
+    gauge("weir_shards", "", "Number of shards."),
     gauge(
         "weir_shards_active",
         "",
@@ -337,11 +285,7 @@ pub const METRICS: &[Metric] = &[
         "",
         "Time for which requests were paused to hand partitions over.",
     ),
-    counter(
-        "weir_shard_hops_total",
-        "",
-        "Messages sent between shards.",
-    ),
+    counter("weir_shard_hops_total", "", "Messages sent between shards."),
     counter(
         "weir_connections_moved_total",
         "",
@@ -352,56 +296,16 @@ pub const METRICS: &[Metric] = &[
         "over_ms",
         "Event loop stalls: iterations that blocked a shard for more than over_ms milliseconds.",
     ),
-    counter(
-        "weir_io_submissions_total",
-        "",
-        "Operations submitted to the I/O back end.",
-    ),
-    counter(
-        "weir_io_enters_total",
-        "",
-        "Calls of io_uring_enter or epoll_wait.",
-    ),
-    counter(
-        "weir_io_writes_total",
-        "",
-        "File write operations.",
-    ),
-    counter(
-        "weir_io_written_bytes_total",
-        "",
-        "Bytes written to files.",
-    ),
-    counter(
-        "weir_io_syncs_total",
-        "",
-        "File fsync operations, including synchronous writes.",
-    ),
-    gauge(
-        "process_start_time_seconds",
-        "",
-        "Start time of the process since the Unix epoch.",
-    ),
-    gauge(
-        "process_open_fds",
-        "",
-        "Number of open file descriptors.",
-    ),
-    gauge(
-        "process_max_fds",
-        "",
-        "Maximum number of open file descriptors.",
-    ),
-    counter(
-        "process_cpu_seconds_total",
-        "",
-        "User and system CPU time of the process.",
-    ),
-    gauge(
-        "process_resident_memory_bytes",
-        "",
-        "Resident memory of the process.",
-    ),
+    counter("weir_io_submissions_total", "", "Operations submitted to the I/O back end."),
+    counter("weir_io_enters_total", "", "Calls of io_uring_enter or epoll_wait."),
+    counter("weir_io_writes_total", "", "File write operations."),
+    counter("weir_io_written_bytes_total", "", "Bytes written to files."),
+    counter("weir_io_syncs_total", "", "File fsync operations, including synchronous writes."),
+    gauge("process_start_time_seconds", "", "Start time of the process since the Unix epoch."),
+    gauge("process_open_fds", "", "Number of open file descriptors."),
+    gauge("process_max_fds", "", "Maximum number of open file descriptors."),
+    counter("process_cpu_seconds_total", "", "User and system CPU time of the process."),
+    gauge("process_resident_memory_bytes", "", "Resident memory of the process."),
     // The remaining metrics are served at `/metrics/groups`.
     gauge(
         "weir_partition_end_offset",
@@ -413,16 +317,8 @@ pub const METRICS: &[Metric] = &[
         "topic,partition",
         "Log start offset of a partition that this broker leads.",
     ),
-    gauge(
-        "weir_partition_bytes",
-        "topic,partition",
-        "Size of a replica on this broker.",
-    ),
-    gauge(
-        "weir_group_members",
-        "group,type,state",
-        "Number of members in the group.",
-    ),
+    gauge("weir_partition_bytes", "topic,partition", "Size of a replica on this broker."),
+    gauge("weir_group_members", "group,type,state", "Number of members in the group."),
     gauge(
         "weir_group_epoch",
         "group",
@@ -503,23 +399,71 @@ pub const KAFKA_ALIASES: &[KafkaAlias] = &[
     alias("kafka_server_brokertopicmetrics_bytesin_total", "weir_topic_bytes_in_total", ""),
     alias("kafka_server_brokertopicmetrics_bytesout_total", "weir_topic_bytes_out_total", ""),
     alias("kafka_server_brokertopicmetrics_messagesin_total", "weir_topic_records_in_total", ""),
-    alias("kafka_server_brokertopicmetrics_totalproducerequests_total", "weir_topic_requests_total", "api=\"Produce\""),
-    alias("kafka_server_brokertopicmetrics_totalfetchrequests_total", "weir_topic_requests_total", "api=\"Fetch\""),
-    alias("kafka_server_brokertopicmetrics_failedproducerequests_total", "weir_topic_failed_requests_total", "api=\"Produce\""),
-    alias("kafka_server_brokertopicmetrics_failedfetchrequests_total", "weir_topic_failed_requests_total", "api=\"Fetch\""),
+    alias(
+        "kafka_server_brokertopicmetrics_totalproducerequests_total",
+        "weir_topic_requests_total",
+        "api=\"Produce\"",
+    ),
+    alias(
+        "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+        "weir_topic_requests_total",
+        "api=\"Fetch\"",
+    ),
+    alias(
+        "kafka_server_brokertopicmetrics_failedproducerequests_total",
+        "weir_topic_failed_requests_total",
+        "api=\"Produce\"",
+    ),
+    alias(
+        "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+        "weir_topic_failed_requests_total",
+        "api=\"Fetch\"",
+    ),
     alias("kafka_server_replicamanager_leadercount", "weir_partitions_led", ""),
     alias("kafka_server_replicamanager_partitioncount", "weir_partitions", ""),
-    alias("kafka_server_replicamanager_underreplicatedpartitions", "weir_partitions_under_replicated", ""),
-    alias("kafka_server_replicamanager_underminisrpartitioncount", "weir_partitions_under_min_in_sync", ""),
-    alias("kafka_server_replicamanager_isrshrinks_total", "weir_in_sync_changes_total", "direction=\"shrink\""),
-    alias("kafka_server_replicamanager_isrexpands_total", "weir_in_sync_changes_total", "direction=\"expand\""),
+    alias(
+        "kafka_server_replicamanager_underreplicatedpartitions",
+        "weir_partitions_under_replicated",
+        "",
+    ),
+    alias(
+        "kafka_server_replicamanager_underminisrpartitioncount",
+        "weir_partitions_under_min_in_sync",
+        "",
+    ),
+    alias(
+        "kafka_server_replicamanager_isrshrinks_total",
+        "weir_in_sync_changes_total",
+        "direction=\"shrink\"",
+    ),
+    alias(
+        "kafka_server_replicamanager_isrexpands_total",
+        "weir_in_sync_changes_total",
+        "direction=\"expand\"",
+    ),
     alias("kafka_cluster_partition_underminisr", "weir_partitions_under_min_in_sync", ""),
     alias("kafka_cluster_partition_atminisr", "weir_partitions_at_min_in_sync", ""),
     alias("kafka_controller_kafkacontroller_activecontrollercount", "weir_controller_active", ""),
-    alias("kafka_controller_kafkacontroller_offlinepartitionscount", "weir_cluster_partitions_offline", ""),
-    alias("kafka_controller_kafkacontroller_activebrokercount", "weir_cluster_brokers", "state=\"active\""),
-    alias("kafka_controller_kafkacontroller_fencedbrokercount", "weir_cluster_brokers", "state=\"fenced\""),
-    alias("kafka_controller_controllerstats_uncleanleaderelections_total", "weir_elections_total", "kind=\"unclean\""),
+    alias(
+        "kafka_controller_kafkacontroller_offlinepartitionscount",
+        "weir_cluster_partitions_offline",
+        "",
+    ),
+    alias(
+        "kafka_controller_kafkacontroller_activebrokercount",
+        "weir_cluster_brokers",
+        "state=\"active\"",
+    ),
+    alias(
+        "kafka_controller_kafkacontroller_fencedbrokercount",
+        "weir_cluster_brokers",
+        "state=\"fenced\"",
+    ),
+    alias(
+        "kafka_controller_controllerstats_uncleanleaderelections_total",
+        "weir_elections_total",
+        "kind=\"unclean\"",
+    ),
     alias("kafka_server_raftmetrics_current_epoch", "weir_quorum_epoch", ""),
     alias("kafka_server_raftmetrics_current_leader", "weir_quorum_leader", ""),
     alias("kafka_server_raftmetrics_high_watermark", "weir_quorum_high_watermark", ""),

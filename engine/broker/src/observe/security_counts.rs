@@ -75,7 +75,8 @@ impl SecurityCounts {
         for ((name, security), _) in &all {
             if let Some(expiry) = security.certificate_expiry_unix_seconds() {
                 let (name, left) = (escaped(name), expiry - clock::unix_ms() / 1000);
-                let _ = writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
+                let _ =
+                    writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
             }
         }
     }

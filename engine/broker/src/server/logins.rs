@@ -8,7 +8,12 @@ use transport::authenticator::{Login, Turn};
 use wire::ApiKey;
 
 /// Logs a new connection at the debug level, after its TLS handshake and before SASL.
-pub(super) fn on_connected(shard: &Shard, listener: usize, peer: Option<SocketAddr>, login: &Login) {
+pub(super) fn on_connected(
+    shard: &Shard,
+    listener: usize,
+    peer: Option<SocketAddr>,
+    login: &Login,
+) {
     log_at!(
         Debug,
         "Accepted a connection.",

@@ -33,9 +33,9 @@ use crate::server::host_limits::shard_thread;
 use crate::server::lifecycle;
 use crate::server::log_cleaner;
 use crate::server::lost_tail;
-use crate::server::reload::{self, TlsUsers};
 use crate::server::monitor::status::Phase;
 use crate::server::monitor::thread::Monitor;
+use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
@@ -264,9 +264,7 @@ async fn lead(
     mut stop_asked: Happens<'_, ()>,
     ready: Ready<'_>,
 ) -> Result<(bool, Vec<DataDir>), String> {
-    let Started {
-        node, mut dirs, catalog, store, mut listeners, recovery, brings, ..
-    } = started;
+    let Started { node, mut dirs, catalog, store, mut listeners, recovery, brings, .. } = started;
     let listeners = listeners.pop().expect("shard 0 has its own");
     let addresses = addresses_of(&listeners)?;
     let shard = begin(Arc::clone(&node), seat, &recovery);

@@ -312,7 +312,13 @@ impl GroupCoordinator {
     }
 
     /// A member is gone.
-    pub(super) fn remove_member(&mut self, now: Now, id: &str, member_id: &str, reason: &'static str) {
+    pub(super) fn remove_member(
+        &mut self,
+        now: Now,
+        id: &str,
+        member_id: &str,
+        reason: &'static str,
+    ) {
         let group = self.classic_mut(id);
         let Some(member) = group.remove(member_id) else { return };
         let state = group.state;
@@ -323,7 +329,9 @@ impl GroupCoordinator {
             self.answer_sync(ticket, sync_refused(ErrorCode::UnknownMemberId));
         }
         match state {
-            GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(now, id, (reason, Some(member_id))),
+            GroupState::Stable | GroupState::CompletingRebalance => {
+                self.prepare_rebalance(now, id, (reason, Some(member_id)))
+            }
             GroupState::PreparingRebalance => self.complete_if_all_joined(now, id),
             GroupState::Empty => {}
         }

@@ -104,7 +104,13 @@ impl ShareGroup {
     }
 
     /// A change of members or topics: the next heartbeat makes a new target assignment.
-    fn bump(&mut self, id: &str, cause: Cause<'_>, topics: &dyn Topics, records: &mut Vec<crate::LogRecord>) -> RebalanceEvent {
+    fn bump(
+        &mut self,
+        id: &str,
+        cause: Cause<'_>,
+        topics: &dyn Topics,
+        records: &mut Vec<crate::LogRecord>,
+    ) -> RebalanceEvent {
         self.epoch = self.epoch.saturating_add(1);
         self.topics_hash = self.hash_now(topics);
         records.push(records::epoch(id, self.epoch, self.topics_hash));
@@ -295,8 +301,10 @@ impl GroupCoordinator {
             records.push(records::member(id, member_id, &metadata));
             member.metadata = metadata;
         }
-        let cause = (if is_new { reasons::JOINED } else { reasons::SUBSCRIPTION_CHANGED }, Some(member_id));
-        let rebalance = (is_new || wants_other).then(|| group.bump(id, cause, topics, &mut records));
+        let cause =
+            (if is_new { reasons::JOINED } else { reasons::SUBSCRIPTION_CHANGED }, Some(member_id));
+        let rebalance =
+            (is_new || wants_other).then(|| group.bump(id, cause, topics, &mut records));
         group.renew_target(id, topics, &mut records);
         let (epoch, target) = (group.assignment_epoch, group.target_of(member_id).clone());
         let member = group.members.get_mut(member_id).expect("put in above");
@@ -338,7 +346,13 @@ impl GroupCoordinator {
     }
 
     /// Members are gone; the others share what they had with their next heartbeats.
-    fn remove_share_members(&mut self, id: &str, gone: &[String], reason: &'static str, topics: &dyn Topics) {
+    fn remove_share_members(
+        &mut self,
+        id: &str,
+        gone: &[String],
+        reason: &'static str,
+        topics: &dyn Topics,
+    ) {
         let Some(Kind::Share(group)) = self.groups.get_mut(id).map(|group| &mut group.kind) else {
             return;
         };
@@ -347,7 +361,8 @@ impl GroupCoordinator {
             self.effects.records.extend(records::ends_of_member(id, member_id));
         }
         if let Some(first) = gone.first() {
-            let rebalance = group.bump(id, (reason, Some(first)), topics, &mut self.effects.records);
+            let rebalance =
+                group.bump(id, (reason, Some(first)), topics, &mut self.effects.records);
             self.effects.rebalances.push(rebalance);
         }
     }

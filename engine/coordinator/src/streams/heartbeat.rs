@@ -201,7 +201,13 @@ impl StreamsGroup {
     }
 
     /// A change of members, application, topics or settings: the next heartbeat makes a new target assignment.
-    fn bump(&mut self, id: &str, cause: Cause<'_>, topics: &dyn Topics, records: &mut Vec<LogRecord>) -> RebalanceEvent {
+    fn bump(
+        &mut self,
+        id: &str,
+        cause: Cause<'_>,
+        topics: &dyn Topics,
+        records: &mut Vec<LogRecord>,
+    ) -> RebalanceEvent {
         self.epoch = self.epoch.saturating_add(1);
         self.topics_hash = self.hash_now(topics);
         records.push(self.epoch_record(id));
@@ -355,8 +361,7 @@ impl GroupCoordinator {
         if group.members.is_empty() && config.initial_rebalance_delay_ms > 0 {
             group.waits_until = Some(now.ms + config.initial_rebalance_delay_ms);
         }
-        let (member_id, of_member) =
-            group.take_in(asked, client, config.size_max, &mut records)?;
+        let (member_id, of_member) = group.take_in(asked, client, config.size_max, &mut records)?;
         let of_topics = group.look_at_topics(topics).then_some((reasons::TOPICS_CHANGED, None));
         let copies = BTreeMap::from([(
             "num.standby.replicas".to_owned(),
@@ -431,7 +436,14 @@ impl GroupCoordinator {
     }
 
     /// Members are gone; the others share what they had with their next heartbeats.
-    fn remove_streams_members(&mut self, now: Now, id: &str, gone: &[String], reason: &'static str, topics: &dyn Topics) {
+    fn remove_streams_members(
+        &mut self,
+        now: Now,
+        id: &str,
+        gone: &[String],
+        reason: &'static str,
+        topics: &dyn Topics,
+    ) {
         let Ok(group) = self.streams_group_mut(id) else { return };
         let mut records = Vec::new();
         for member_id in gone {

@@ -13,7 +13,7 @@ mod group;
 mod lag;
 mod offsets;
 mod profiles;
-mod records;
+pub(crate) mod records;
 mod share_group;
 pub(crate) mod streams_group;
 mod topic;
@@ -165,4 +165,3 @@ pub(crate) fn failed(why: &str) -> ExitCode {
     }
     ExitCode::FAILURE
 }
-pub(crate) mod records { pub(crate) mod json { pub(crate) fn encode(_: &str, _: i32, _: &client::ConsumedRecord) -> String { String::new() } } }

@@ -135,8 +135,14 @@ fn check_admin_changes(broker: &Node, controller: &Node) {
         ("topic alter pay --partitions 3", "Added partitions. topic=pay partitions=3 previous=2"),
         ("config set topic pay retention.ms=5000", "topic=pay setting=retention.ms value=5000"),
         ("config unset topic pay retention.ms", "Deleted a setting. topic=pay"),
-        ("acl allow User:carol read --topic pay", "Created an ACL. permission=Allow acl_principal=User:carol"),
-        ("acl remove --principal User:carol --topic pay", "Deleted an ACL. permission=Allow acl_principal=User:carol"),
+        (
+            "acl allow User:carol read --topic pay",
+            "Created an ACL. permission=Allow acl_principal=User:carol",
+        ),
+        (
+            "acl remove --principal User:carol --topic pay",
+            "Deleted an ACL. permission=Allow acl_principal=User:carol",
+        ),
         ("user set carol --password-file password", "Set a SCRAM credential. user=carol"),
         ("user delete carol", "Deleted a SCRAM credential. user=carol"),
     ] {
@@ -229,7 +235,8 @@ fn refusals_are_counted_and_logged_with_a_rate_limit() {
 fn a_tls_listener_reports_the_first_expiry_of_its_chain_and_failed_handshakes() {
     let dir = temporary();
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    (params.is_ca, params.not_after) = (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(2100, 1, 1));
+    (params.is_ca, params.not_after) =
+        (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(2100, 1, 1));
     let authority = params.self_signed(&key).unwrap().pem();
     let (issuer, key) = (Issuer::new(params, key), KeyPair::generate().unwrap());
     let leaf = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
@@ -289,7 +296,8 @@ fn the_controller_logs_forwarded_changes_and_the_refusals_of_its_listener() {
 fn the_controller_logs_and_counts_fencing_isr_changes_and_elections() {
     let dir = temporary();
     let ([mut first, mut second, mut third], _) = cluster(dir.path());
-    let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 3] }];
+    let assignments =
+        vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 3] }];
     let topics = vec![CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let created: CreateTopicsResponse = Client::connect(&first.open).patient().ask(&request, 7);

@@ -183,8 +183,9 @@ fn idle_connections_do_not_block_the_port_and_group_names_stay_text() {
     let mut client = broker.client();
     client.create("t", 1);
     eventually(|| commit(&mut client, "<b>\x1b[2J\"\n", 1, 0));
-    runtime::process::raise_open_files();
-    let idle: Vec<_> = (0..1000).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
+    let _ = runtime::process::raise_open_files();
+    let idle: Vec<_> =
+        (0..1000).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
     assert_eq!(get(port, "/readyz").unwrap(), (200, "ok\n".to_owned()));
     assert!(sum(&page(port, "/metrics"), "process_open_fds") < 500.0);
     let groups = page(port, "/metrics/groups");
@@ -217,7 +218,8 @@ fn every_role_responds_before_it_is_ready() {
 #[test]
 fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
     let controllers = [(); 3].map(|()| free_port());
-    let mut nodes: Vec<_> = (1..=3).map(|id| Node::start(id, "broker,controller", &controllers)).collect();
+    let mut nodes: Vec<_> =
+        (1..=3).map(|id| Node::start(id, "broker,controller", &controllers)).collect();
     nodes.iter().for_each(|node| node.until_readyz(200, "ok"));
     let mut clients: Vec<Client> = nodes.iter().map(Node::client).collect();
     let placed = |partition_index| CreatableReplicaAssignment {
@@ -226,7 +228,8 @@ fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
     };
     let assignments = (0..3).map(placed).collect();
     let topics = vec![CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() }];
-    let _: CreateTopicsResponse = clients[0].ask(&CreateTopicsRequest { topics, ..Default::default() }, 7);
+    let _: CreateTopicsResponse =
+        clients[0].ask(&CreateTopicsRequest { topics, ..Default::default() }, 7);
     let mut builder = model::BatchBuilder::default();
     let an_hour_ago = runtime::clock::unix_ms() - 3_600_000;
     builder.begin(an_hour_ago);
@@ -248,11 +251,20 @@ fn lag_is_complete_in_a_cluster_and_a_lost_quorum_shows() {
     assert_eq!(groups.matches("\nweir_group_lag_records{").count(), 3);
     assert_eq!(sum(&groups, "weir_group_lag_records{group=\"g\""), 18.0);
     let metrics = of_all("/metrics");
-    assert_eq!((sum(&metrics, "weir_controller_active "), sum(&metrics, "weir_metadata_stale ")), (1.0, 0.0));
+    assert_eq!(
+        (sum(&metrics, "weir_controller_active "), sum(&metrics, "weir_metadata_stale ")),
+        (1.0, 0.0)
+    );
 
     nodes.truncate(1);
     nodes[0].until_readyz(503, "metadata is stale");
-    let wanted = ["metadata_stale 1", "broker_fenced 1", "controller_active 0", "controller_known 0", "ready 0"];
+    let wanted = [
+        "metadata_stale 1",
+        "broker_fenced 1",
+        "controller_active 0",
+        "controller_known 0",
+        "ready 0",
+    ];
     eventually(|| {
         let metrics = page(nodes[0].metrics, "/metrics");
         wanted.iter().all(|line| metrics.contains(&format!("\nweir_{line}\n"))).then_some(())

@@ -45,7 +45,14 @@ pub(crate) async fn handle(
                 // Tools ask again: the replica may be about to come to this broker.
                 held.want_in(id.ok_or(ErrorCode::ReplicaNotAvailable)?, dir).await?;
                 let (partition, dir) = (format!("{name}-{index}"), dirs[dir].display());
-                admin_change(request, event!("Assigned a replica to a log directory.", partition = partition, dir = dir));
+                admin_change(
+                    request,
+                    event!(
+                        "Assigned a replica to a log directory.",
+                        partition = partition,
+                        dir = dir
+                    ),
+                );
                 Ok(())
             };
             errors.push((index, begun.await.err().unwrap_or(ErrorCode::None)));

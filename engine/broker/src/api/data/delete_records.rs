@@ -50,7 +50,10 @@ pub(crate) async fn handle(
             };
             if let Ok(start) = deleted {
                 let name = format!("{}-{}", topic.name, asked.partition_index);
-                admin_change(request, event!("Deleted records.", partition = name, before_offset = start));
+                admin_change(
+                    request,
+                    event!("Deleted records.", partition = name, before_offset = start),
+                );
             }
             partitions.push(DeleteRecordsPartitionResult {
                 partition_index: asked.partition_index,

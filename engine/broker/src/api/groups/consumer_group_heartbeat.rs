@@ -27,8 +27,7 @@ pub(crate) async fn handle(
     }
     let (client, version, group) = (request.client(), request.version, asked.group_id.clone());
     let step = groups.step(&group, move |here, coordinator, now| {
-        let may_see: &dyn Fn(&str) -> bool =
-            &|name| authorizer.may_describe_topic(name);
+        let may_see: &dyn Fn(&str) -> bool = &|name| authorizer.may_describe_topic(name);
         let topics =
             KnownTopics { image: here.image(), sight: authorizer.are_bounded().then_some(may_see) };
         coordinator.consumer_heartbeat(now, version, &asked, &client, &topics)

@@ -1,8 +1,8 @@
 //! DeleteGroups 0-2: v2 flexible.
 
 use crate::api::context::{Groups, Shares};
-use crate::metadata::named::each_once;
 use crate::api::request_log::admin_change;
+use crate::metadata::named::each_once;
 use crate::network::request::Request;
 use crate::observe::logging::event;
 use crate::shard::response::read;

@@ -40,7 +40,12 @@ pub(crate) async fn handle(
         let deleted = topic.partitions.iter().filter(|one| one.error_code == 0);
         let indexes: Vec<i32> = deleted.map(|one| one.partition_index).collect();
         if !indexes.is_empty() {
-            let text = event!("Deleted committed offsets.", group = group, topic = topic.name, partitions = list(&indexes));
+            let text = event!(
+                "Deleted committed offsets.",
+                group = group,
+                topic = topic.name,
+                partitions = list(&indexes)
+            );
             admin_change(request, text);
         }
     }

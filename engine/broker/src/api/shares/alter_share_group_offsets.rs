@@ -72,7 +72,15 @@ pub(crate) async fn handle(
             let error = altered.err();
             if error.is_none() {
                 let (group, name) = (&asked.group_id, format!("{}-{index}", topic.topic_name));
-                admin_change(request, event!("Reset a share group's offset.", group = group, partition = name, offset = start));
+                admin_change(
+                    request,
+                    event!(
+                        "Reset a share group's offset.",
+                        group = group,
+                        partition = name,
+                        offset = start
+                    ),
+                );
             }
             told.push(AlterShareOffsetsPartitionResponse {
                 partition_index: index,

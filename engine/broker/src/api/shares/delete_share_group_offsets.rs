@@ -44,7 +44,10 @@ pub(crate) async fn handle(
         let error = deleted.err();
         if error.is_none() {
             let (group, topic) = (&asked.group_id, &topic.topic_name);
-            admin_change(request, event!("Deleted a share group's offsets.", group = group, topic = topic));
+            admin_change(
+                request,
+                event!("Deleted a share group's offsets.", group = group, topic = topic),
+            );
         }
         response.responses.push(DeleteShareOffsetsTopicResponse {
             topic_id: known.map_or(TopicId::ZERO, |topic| topic.id),

@@ -3,8 +3,8 @@
 
 use crate::api::authorizer::{Authorizer, if_asked};
 use crate::api::context::Topics;
-use crate::metadata::named::each_once;
 use crate::api::request_log::admin_change;
+use crate::metadata::named::each_once;
 use crate::network::request::Request;
 use crate::observe::logging::event;
 use crate::shard::advertised_brokers::AdvertisedBroker;
@@ -61,7 +61,8 @@ pub(crate) async fn handle(
     for topic in &mut found {
         // Also of one that is not there, if whoever asks might see it.
         let is_named = topic.error_code != ErrorCode::InvalidRequest.code();
-        let name = topic.name.as_deref().filter(|name| is_named && authorizer.may_describe_topic(name));
+        let name =
+            topic.name.as_deref().filter(|name| is_named && authorizer.may_describe_topic(name));
         if let Some(name) = name {
             topic.topic_authorized_operations =
                 if_asked(asked.include_topic_authorized_operations, || authorizer.to_topic(name));
@@ -105,8 +106,7 @@ async fn all(
 ) -> Result<Vec<MetadataTopic>, WireError> {
     let mut found = Vec::new();
     // Who may not see one is not told of it.
-    let seen =
-        |topic: &&Arc<TopicImage>| authorizer.may_describe_topic(&topic.name);
+    let seen = |topic: &&Arc<TopicImage>| authorizer.may_describe_topic(&topic.name);
     for topic in image.by_name.values().filter(seen) {
         found.push(describe(node, image, topic, size).await?);
     }
@@ -198,7 +198,10 @@ async fn create_missing(topics: Topics<'_>, request: &Request, names: &[Option<S
         let names: Vec<_> = missing.iter().map(|new| new.name.clone()).collect();
         let results = names.into_iter().zip(topics.create(missing).await);
         for (name, _) in results.filter(|(_, result)| result.is_ok()) {
-            admin_change(request, event!("A client caused automatic topic creation.", topic = name));
+            admin_change(
+                request,
+                event!("A client caused automatic topic creation.", topic = name),
+            );
         }
     }
 }

@@ -75,7 +75,8 @@ impl BrokerPage {
         put_header(out, "weir_directory_offline");
         for dir in &node.dirs {
             let (path, is_offline) = (label(&dir.path.to_string_lossy()), dir.health.is_offline());
-            let _ = writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {}", u8::from(is_offline));
+            let _ =
+                writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {}", u8::from(is_offline));
         }
         request_counts::put_counts(&node.requests, out);
         node.apis.put(out);

@@ -97,7 +97,11 @@ impl GroupPage {
         }
     }
 
-    async fn look_up_timestamps(&self, positions: &[(TopicPartition, i64)], histories: &mut Histories) {
+    async fn look_up_timestamps(
+        &self,
+        positions: &[(TopicPartition, i64)],
+        histories: &mut Histories,
+    ) {
         let now_ms = clock::unix_ms();
         let is_vague = |(id, offset): &&(TopicPartition, i64)| {
             *offset >= 0 && histories[id].estimate(*offset, now_ms).is_some_and(|at| !at.is_good)

@@ -11,7 +11,8 @@ pub(super) fn with_aliases(mut page: String) -> String {
         let (declaration, rest) = family.split_once('\n').unwrap_or((family, ""));
         let Some((name, kind)) = declaration.split_once(' ') else { continue };
         for alias in KAFKA_ALIASES.iter().filter(|alias| alias.of == name) {
-            let _ = writeln!(aliases, "# HELP {0} An alias of {name}.\n# TYPE {0} {kind}", alias.name);
+            let _ =
+                writeln!(aliases, "# HELP {0} An alias of {name}.\n# TYPE {0} {kind}", alias.name);
             for sample in rest.split('\n').filter_map(|line| line.strip_prefix(name)) {
                 put_sample(alias, sample, &mut aliases);
             }

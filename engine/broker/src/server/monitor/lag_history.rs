@@ -43,7 +43,12 @@ impl History {
         match self.points.last_mut().filter(|last| last.offset == offset) {
             Some(last) => (last.until_ms, last.is_exact) = (now_ms, false),
             None => {
-                self.points.push(Point { offset, from_ms: now_ms, until_ms: now_ms, is_exact: false });
+                self.points.push(Point {
+                    offset,
+                    from_ms: now_ms,
+                    until_ms: now_ms,
+                    is_exact: false,
+                });
                 self.thin(now_ms);
             }
         }
@@ -53,7 +58,8 @@ impl History {
     /// the samples bound it. Without one, the estimate becomes final, so the read is not repeated.
     pub(super) fn on_timestamp(&mut self, offset: i64, timestamp_ms: Option<i64>, now_ms: i64) {
         let after = self.points.partition_point(|point| point.offset <= offset);
-        let (Some(estimate), Some(next)) = (self.estimate(offset, now_ms), self.points.get(after)) else {
+        let (Some(estimate), Some(next)) = (self.estimate(offset, now_ms), self.points.get(after))
+        else {
             return;
         };
         let earliest = after.checked_sub(1).map_or(0, |before| self.points[before].until_ms);
@@ -130,12 +136,18 @@ mod tests {
     fn a_record_from_before_the_samples_needs_its_timestamp_once() {
         let mut history = History::default();
         history.on_high_watermark(100, 1_000_000);
-        for (offset, timestamp, at_ms) in
-            [(5, Some(400_000), 400_000), (50, Some(9), 400_000), (70, Some(i64::MAX), 1_000_000), (2, None, 400_000)]
-        {
+        for (offset, timestamp, at_ms) in [
+            (5, Some(400_000), 400_000),
+            (50, Some(9), 400_000),
+            (70, Some(i64::MAX), 1_000_000),
+            (2, None, 400_000),
+        ] {
             assert!(!history.estimate(offset, 1_000_000).unwrap().is_good, "{offset}");
             history.on_timestamp(offset, timestamp, 1_000_000);
-            assert_eq!(history.estimate(offset, 2_000_000), Some(Estimate { at_ms, is_good: true }));
+            assert_eq!(
+                history.estimate(offset, 2_000_000),
+                Some(Estimate { at_ms, is_good: true })
+            );
         }
         history.on_high_watermark(40, 2_000_000);
         assert_eq!((history.end(), history.estimate(50, 2_000_000)), (Some(40), None));

@@ -41,7 +41,9 @@ fn put_identity(config: &Config, out: &mut String) {
 fn put_space<'a>(dirs: impl Iterator<Item = &'a Path>, out: &mut String) {
     let space = |dir: &Path| Some((label(&dir.to_string_lossy()), runtime::fs::space(dir).ok()?));
     let spaces: Vec<_> = dirs.filter_map(space).collect();
-    for (name, is_free) in [("weir_directory_total_bytes", false), ("weir_directory_free_bytes", true)] {
+    for (name, is_free) in
+        [("weir_directory_total_bytes", false), ("weir_directory_free_bytes", true)]
+    {
         put_header(out, name);
         for (dir, (total, free)) in &spaces {
             let _ = writeln!(out, "{name}{{dir=\"{dir}\"}} {}", if is_free { free } else { total });

@@ -36,10 +36,16 @@ pub(super) async fn high_watermarks(
             }
             let topics = requests.entry(leader).or_default();
             if topics.last().is_none_or(|last| *last.name != *topic.name) {
-                topics.push(ListOffsetsTopic { name: topic.name.to_string(), partitions: Vec::new() });
+                topics.push(ListOffsetsTopic {
+                    name: topic.name.to_string(),
+                    partitions: Vec::new(),
+                });
             }
-            let latest =
-                ListOffsetsPartition { partition_index: index, timestamp: LATEST, ..Default::default() };
+            let latest = ListOffsetsPartition {
+                partition_index: index,
+                timestamp: LATEST,
+                ..Default::default()
+            };
             topics.last_mut().expect("pushed above").partitions.push(latest);
         }
     }
@@ -50,12 +56,14 @@ pub(super) async fn high_watermarks(
             peers::ask(&shard, leader, &request, LIST_OFFSETS_VERSION).await;
         for listed in response.map(|response| response.topics).unwrap_or_default() {
             let Some(topic) = image.topic(&listed.name) else { continue };
-            let valid = listed.partitions.iter().filter(|one| one.error_code == 0 && one.offset >= 0);
-            let ends = valid.filter_map(|one| Some((topic.partition(one.partition_index)?, one.offset)));
+            let valid =
+                listed.partitions.iter().filter(|one| one.error_code == 0 && one.offset >= 0);
+            let ends =
+                valid.filter_map(|one| Some((topic.partition(one.partition_index)?, one.offset)));
             found.borrow_mut().extend(ends);
         }
     };
-    let all = runtime::all(requests.into_iter().map(|one| request(one)).collect());
+    let all = runtime::all(requests.into_iter().map(request).collect());
     timer::before(Some(clock::now() + LOOKUP_MAX), all).await;
     found.take()
 }
@@ -94,5 +102,6 @@ fn timestamp_of(batches: &[u8]) -> Option<i64> {
     let (batch, _) = RecordBatch::split_first(batches).ok()?;
     // After compaction the base timestamp may be a delete horizon, which is later than the records.
     let first = batch.base_timestamp().min(batch.max_timestamp());
-    Some(if batch.is_log_append_time() { batch.max_timestamp() } else { first }).filter(|ms| *ms >= 0)
+    Some(if batch.is_log_append_time() { batch.max_timestamp() } else { first })
+        .filter(|ms| *ms >= 0)
 }

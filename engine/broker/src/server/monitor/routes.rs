@@ -39,7 +39,11 @@ struct Refresh {
 
 impl Refresh {
     /// Returns whether a refresh completed within `limit`.
-    async fn run(self: &Rc<Self>, limit: Duration, work: impl Future<Output = ()> + 'static) -> bool {
+    async fn run(
+        self: &Rc<Self>,
+        limit: Duration,
+        work: impl Future<Output = ()> + 'static,
+    ) -> bool {
         let before = self.completed.get();
         if !self.is_running.replace(true) {
             let refresh = Rc::clone(self);
@@ -112,7 +116,11 @@ impl Routes {
         };
         // Another broker may have taken over the groups and partitions of a fenced one.
         let reports_lag = !Status::is_fenced(node);
-        match self.group_refresh.run(GROUPS_WAIT, Rc::clone(&self.groups).refresh(reports_lag)).await {
+        match self
+            .group_refresh
+            .run(GROUPS_WAIT, Rc::clone(&self.groups).refresh(reports_lag))
+            .await
+        {
             true => Ok(self.groups.text()),
             false => Err("The shards did not report their groups in time.".to_owned()),
         }

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 type Object = Map<String, Value>;
 
 /// One line of JSON without its newline. It contains no control characters.
-pub(super) fn encode(topic: &str, partition: i32, record: &ConsumedRecord) -> String {
+pub(crate) fn encode(topic: &str, partition: i32, record: &ConsumedRecord) -> String {
     let header = |(key, value): &Header| {
         format!("{{\"key\":{},{}}}", json!(key), bytes_field("value", value.as_deref()))
     };

@@ -6,7 +6,7 @@ mod consume;
 mod display;
 mod flags;
 mod input;
-mod json;
+pub(crate) mod json;
 mod printer;
 mod produce;
 mod topic_lookup;
