@@ -99,7 +99,7 @@ impl Identities {
     }
 }
 
-pub(crate) fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
+fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
     entry.cert.iter().filter_map(|der| Certificate::from_der(der).ok())
 }
 

@@ -1,7 +1,7 @@
 //! The TLS configuration of a listener or a client, built from Kafka's `ssl.*` settings.
 
 use crate::cipher_suites;
-use crate::identity::{Identities, parsed_chain};
+use crate::identity::Identities;
 use crate::names::owner_of;
 use crate::ssl_settings::{Properties, get};
 use crate::trust::truststore::Truststore;
@@ -98,11 +98,7 @@ pub fn certificate_warnings(properties: &BTreeMap<String, String>) -> Vec<String
 /// The earliest expiry in the chain that a listener presents, in milliseconds since the Unix epoch.
 #[must_use]
 pub fn keystore_expiry_ms(properties: &BTreeMap<String, String>) -> Option<i64> {
-    let identities = Identities::load(properties).ok()??;
-    let chain = parsed_chain(identities.entries.first()?);
-    let expiry =
-        chain.map(|one| one.tbs_certificate().validity().not_after.to_unix_duration()).min()?;
-    expiry.as_millis().try_into().ok()
+    Identities::load(properties).ok()??.expiry_unix_seconds()?.checked_mul(1000)
 }
 
 /// Reads a setting that has a fixed set of values, ignoring case.

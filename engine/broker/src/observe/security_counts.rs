@@ -63,7 +63,7 @@ impl SecurityCounts {
         let all: Vec<_> = of_broker.chain(of_controller).collect();
         put_header(out, "weir_logins_failed_total");
         for ((name, _), failed) in &all {
-            let (name, failed) = (escaped(name), failed.load(Ordering::Relaxed));
+            let (name, failed) = (super::metrics::label(name), failed.load(Ordering::Relaxed));
             let _ = writeln!(out, "weir_logins_failed_total{{listener=\"{name}\"}} {failed}");
         }
         put_header(out, "weir_requests_denied_total");
@@ -74,14 +74,10 @@ impl SecurityCounts {
         put_header(out, "weir_certificate_expiry_seconds");
         for ((name, security), _) in &all {
             if let Some(expiry) = security.certificate_expiry_unix_seconds() {
-                let (name, left) = (escaped(name), expiry - clock::unix_ms() / 1000);
+                let (name, left) = (super::metrics::label(name), expiry - clock::unix_ms() / 1000);
                 let _ =
                     writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
             }
         }
     }
-}
-
-fn escaped(label: &str) -> String {
-    label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

@@ -26,13 +26,18 @@ pub(crate) enum Kind {
     Topic,
     Broker,
     Group,
+    Cluster,
 }
+
+/// The resource types that have a name. After `cluster`, clap puts the first setting in the place
+/// of the name.
+const NAMED: [(&str, &str); 3] = [("kind", "topic"), ("kind", "broker"), ("kind", "group")];
 
 impl Kind {
     fn code(self) -> i8 {
         match self {
             Self::Topic => 2,
-            Self::Broker => 4,
+            Self::Broker | Self::Cluster => 4,
             Self::Group => 32,
         }
     }
@@ -42,10 +47,11 @@ impl Kind {
 pub(crate) enum Verb {
     /// Show non-default settings and the source of each value
     Describe {
-        /// Resource type
+        /// Resource type; cluster means the defaults of all brokers and takes no name
         kind: Kind,
         /// Topic name, broker id or group id
-        name: String,
+        #[arg(required_if_eq_any = NAMED)]
+        name: Option<String>,
         /// Include settings that have their default value
         #[arg(long)]
         all: bool,
@@ -55,24 +61,24 @@ pub(crate) enum Verb {
     },
     /// Change the given settings without a restart; other settings keep their values
     Set {
-        /// Resource type
+        /// Resource type; cluster means the defaults of all brokers and takes no name
         kind: Kind,
-        /// Topic name, broker id or group id; an empty broker id means cluster-wide
+        /// Topic name, broker id or group id; an empty broker id means the cluster
         name: String,
         /// Settings to change; durations and sizes may have a unit, such as 7d or 1GiB
-        #[arg(required = true, value_name = "NAME=VALUE", value_parser = pair)]
+        #[arg(required_if_eq_any = NAMED, value_name = "NAME=VALUE", value_parser = pair)]
         settings: Vec<(String, String)>,
         #[command(flatten)]
         dry_run: DryRun,
     },
     /// Remove overrides, so that the defaults apply again
     Unset {
-        /// Resource type
+        /// Resource type; cluster means the defaults of all brokers and takes no name
         kind: Kind,
-        /// Topic name, broker id or group id; an empty broker id means cluster-wide
+        /// Topic name, broker id or group id; an empty broker id means the cluster
         name: String,
         /// Names of the settings to remove
-        #[arg(required = true, value_name = "NAME")]
+        #[arg(required_if_eq_any = NAMED, value_name = "NAME")]
         settings: Vec<String>,
         #[command(flatten)]
         dry_run: DryRun,
@@ -82,6 +88,10 @@ pub(crate) enum Verb {
 pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
     match verb {
         Verb::Describe { kind, name, all, documentation } => {
+            let name = name.unwrap_or_default();
+            if kind == Kind::Cluster && !name.is_empty() {
+                return Err("cluster takes no name; for one broker, use `broker ID`".to_owned());
+            }
             let mut entries = entries(cluster, kind, &name, documentation).await?;
             entries.sort_by(|a, b| a.name.cmp(&b.name));
             let columns = ["NAME", "VALUE", "SOURCE", "READ-ONLY", "DOCUMENTATION"];
@@ -104,14 +114,20 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             view.show(format);
             Ok(())
         }
-        Verb::Set { kind, name, settings, dry_run } => {
+        Verb::Set { kind, mut name, mut settings, dry_run } => {
+            if kind == Kind::Cluster {
+                settings.insert(0, pair(&std::mem::take(&mut name))?);
+            }
             let change = |(name, value): &(String, String)| {
                 units::setting_value(name, value).map(|value| set(name, &value))
             };
             let changes = settings.iter().map(change).collect::<Result<_, _>>()?;
             alter_and_tell(cluster, kind, &name, changes, dry_run.dry_run).await
         }
-        Verb::Unset { kind, name, settings, dry_run } => {
+        Verb::Unset { kind, mut name, mut settings, dry_run } => {
+            if kind == Kind::Cluster {
+                settings.insert(0, std::mem::take(&mut name));
+            }
             let changes = settings.iter().map(|name| unset(name)).collect();
             alter_and_tell(cluster, kind, &name, changes, dry_run.dry_run).await
         }

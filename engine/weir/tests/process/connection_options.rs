@@ -89,3 +89,21 @@ fn settings_take_units_and_a_full_device_fails_every_command() {
         assert!(exits(1, command.stdout(full)).contains("cannot write to standard output"));
     }
 }
+
+#[test]
+fn the_resource_type_cluster_changes_the_defaults_of_all_brokers() {
+    let (home, broker) = (home(), Broker::start(&[]));
+    let run = |code: i32, arguments: &str| {
+        exits(code, &mut weir(&home, &format!("config {arguments} -b {}", broker.address)))
+    };
+    run(0, "set cluster log.retention.ms=1d max.connections=77");
+    assert!(run(0, "describe cluster").contains("86400000"));
+    run(0, "unset cluster log.retention.ms");
+    let described = run(0, "describe broker 1");
+    assert!(described.contains(" 77 ") && !described.contains("86400000"), "{described}");
+    assert!(run(1, "set cluster 1 max.connections=5").contains("NAME=VALUE"));
+    assert!(run(1, "describe cluster 1").contains("takes no name"));
+    for incomplete in ["describe topic", "set topic orders", "unset broker 1", "set cluster"] {
+        run(2, incomplete);
+    }
+}
