@@ -122,6 +122,15 @@ groups:
           summary: "Log directory {{ $labels.dir }} on {{ $labels.instance }} is offline."
           runbook_url: docs/operations/alerts.md#weirlogdirectoryoffline
 
+      - alert: WeirReplicasOffline
+        expr: weir_partitions_refused > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replicas on {{ $labels.instance }} are offline after a storage error ({{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirreplicasoffline
+
       - alert: WeirDiskSpaceLow
         expr: weir_directory_free_bytes / weir_directory_total_bytes < 0.15
         for: 5m

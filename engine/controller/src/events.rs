@@ -4,8 +4,7 @@
 //! Replaying the metadata log therefore produces none. The caller writes an event once its record
 //! is durable.
 
-use crate::partition_change::RECOVERING;
-use crate::state::{NOBODY, State, change_partition};
+use crate::state::{NOBODY, RECOVERING, State, change_partition};
 use auth::acl::Acl;
 use auth::scram::Hash;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, setting_of};

@@ -1,7 +1,8 @@
 //! AlterPartition: the ISR changes that partition leaders propose (KIP-497, KIP-841, KIP-903).
 
 use crate::controller::Controller;
-use crate::partition_change::{Change, RECOVERING};
+use crate::partition_change::Change;
+use crate::state::RECOVERING;
 use model::{ErrorCode, TopicId};
 use wire::messages::{
     AlterPartitionData, AlterPartitionRequest, AlterPartitionResponse, AlterPartitionTopic,

@@ -6,16 +6,13 @@
 //! lead when the ISR is empty (KIP-966).
 
 use crate::controller::Controller;
-use crate::state::{AS_BEFORE, NOBODY};
+use crate::state::{AS_BEFORE, NOBODY, RECOVERING};
 use metadata::features::ELIGIBLE_LEADERS;
 use model::TopicId;
 use std::ops::RangeBounds;
 use wire::metadata_records::{
     LOST, MIGRATING, MetadataRecord, PartitionChangeRecord, PartitionRecord, UNASSIGNED,
 };
-
-/// The leader was not in sync when it was elected, and is yet to say that it has begun anew.
-pub(crate) const RECOVERING: i8 = 1;
 
 /// The kind of leader election that a partition change performs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,6 +15,8 @@ use wire::metadata_records::{
 pub const NOBODY: i32 = -1;
 /// A change that leaves the leader as it is.
 pub(crate) const AS_BEFORE: i32 = -2;
+/// The leader was elected from outside the ISR, and has not reported its recovery yet.
+pub(crate) const RECOVERING: i8 = 1;
 
 /// The controller's metadata of one topic and its partitions.
 #[derive(Clone, Debug, Default)]

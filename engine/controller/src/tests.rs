@@ -1,7 +1,7 @@
 //! What the controller decides, by example.
 
-use crate::partition_change::RECOVERING;
 use crate::requests::{ControllerRequest, QuorumView};
+use crate::state::RECOVERING;
 use crate::{Controller, Defaults};
 use metadata::effective_config::SettingValues;
 use model::{ErrorCode, TopicId};

@@ -485,7 +485,7 @@ pub(crate) fn label(text: &str) -> String {
         match character {
             '\\' | '"' => escaped.extend(['\\', character]),
             '\n' => escaped.push_str("\\n"),
-            control if control.is_control() => {
+            control if model::text::is_unprintable(control) => {
                 let _ = write!(escaped, "\\\\u{{{:x}}}", u32::from(control));
             }
             other => escaped.push(other),

@@ -201,6 +201,7 @@ impl Shard {
         let spare_buffers = node.config.spare_buffers;
         logs.homes().iter().for_each(|home| home.keep_read_buffers(spare_buffers));
         let receive_pool = ReceivePool::new(node.config.receive_chunk_bytes, spare_buffers);
+        let sessions = FetchSessions::new(mailbox.shard(), Arc::clone(&node.fetch_session_slots));
         let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 0);
         let shard = Rc::new(Self {
             routes: Routes::new(Placement::new(mailbox.shards(), node.active_shards_min())),
@@ -236,10 +237,7 @@ impl Shard {
             produces: SlowProduces::default(),
             unpacked: Budget::new(UNPACKING_AT_A_TIME * DECOMPRESSED_BYTES_MAX),
             requests_begun: Cell::new(0),
-            fetch_sessions: FetchSessions::new(
-                mailbox.shard(),
-                Arc::clone(&node.fetch_session_slots),
-            ),
+            fetch_sessions: sessions,
             replica_sessions: ReplicaSessions::new(node.lag_ms_max()),
             shared: SharedPartitions::default(),
             share_sessions: ShareSessions::new(Arc::clone(&node.share_session_slots)),

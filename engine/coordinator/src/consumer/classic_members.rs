@@ -165,9 +165,8 @@ impl GroupCoordinator {
         else {
             return Err(refused(ErrorCode::InconsistentGroupProtocol));
         };
-        let size_max = config.size_max;
-        let member_id = group.admit_classic(asked, version, new_id, size_max, &mut self.effects)?;
         let effects = &mut self.effects;
+        let member_id = group.admit_classic(asked, version, new_id, config.size_max, effects)?;
         let protocol_name = protocols.first().map(|(name, _)| name.clone());
         let metadata = MemberMetadata {
             instance_id: asked.group_instance_id.clone(),

@@ -384,7 +384,10 @@ async fn lag_by_topic(
     let (mut view, mut failures) = (lag::view(), Vec::new());
     for group in groups {
         failures.extend(match lags(cluster, &group).await {
-            Ok((shown, partitions)) => lag::add_rows(&mut view, &group, &shown.state, &partitions),
+            Ok((shown, partitions)) => {
+                let partitions = lag::with_unread(cluster, partitions).await?;
+                lag::add_rows(&mut view, &group, &shown.state, &partitions)
+            }
             Err(why) => vec![why],
         });
     }

@@ -2,7 +2,9 @@
 
 use super::offsets::Partition;
 use super::view::View;
+use client::Cluster;
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// A group's progress in one partition.
 pub(super) struct PartitionLag {
@@ -13,6 +15,27 @@ pub(super) struct PartitionLag {
     pub(super) lag: Option<i64>,
     /// The index of a member to which the partition is assigned.
     pub(super) owner: Option<usize>,
+}
+
+/// Adds the partitions of the same topics that have neither a committed offset nor a consumer.
+pub(super) async fn with_unread(
+    cluster: &mut Cluster,
+    mut lags: Vec<PartitionLag>,
+) -> Result<Vec<PartitionLag>, String> {
+    let known: BTreeSet<Partition> = lags.iter().map(|one| one.partition.clone()).collect();
+    let topics: BTreeSet<String> = known.iter().map(|(topic, _)| topic.clone()).collect();
+    if topics.is_empty() {
+        return Ok(lags);
+    }
+    for topic in cluster.metadata(Some(topics.into_iter().collect())).await?.topics {
+        let name = topic.name.unwrap_or_default();
+        let all = topic.partitions.iter().map(|one| (name.clone(), one.partition_index));
+        lags.extend(all.filter(|partition| !known.contains(partition)).map(|partition| {
+            PartitionLag { partition, committed: None, end: None, lag: None, owner: None }
+        }));
+    }
+    lags.sort_by(|a, b| a.partition.cmp(&b.partition));
+    Ok(lags)
 }
 
 pub(super) fn view() -> View {

@@ -14,13 +14,27 @@ pub(crate) const EARLIEST: i64 = -2;
 /// A partition by its topic's name.
 pub(crate) type Partition = (String, i32);
 
-/// The first offset at or after `timestamp` (ms, or LATEST or EARLIEST) of each partition; -1 where
-/// there is none; with `read_committed` the end is the last stable offset. What has no leader or cannot be asked is left out.
+/// The first offset at or after `timestamp` (ms, `LATEST` or `EARLIEST`) of each partition, or -1
+/// if there is none. With `read_committed`, the end is the last stable offset. Partitions without a
+/// leader are omitted, and an unreachable leader is an error.
 pub(crate) async fn list(
     cluster: &mut Cluster,
     partitions: &[Partition],
     timestamp: i64,
     read_committed: bool,
+) -> Result<BTreeMap<Partition, i64>, String> {
+    let mut failures = BTreeMap::new();
+    let found = list_reachable(cluster, partitions, timestamp, read_committed, &mut failures).await;
+    failures.into_values().next().map_or(found, Err)
+}
+
+/// As `list`, but records the failure of a leader by its id and skips the leaders that have one.
+pub(crate) async fn list_reachable(
+    cluster: &mut Cluster,
+    partitions: &[Partition],
+    timestamp: i64,
+    read_committed: bool,
+    failures: &mut BTreeMap<i32, String>,
 ) -> Result<BTreeMap<Partition, i64>, String> {
     let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     topics.sort();
@@ -38,7 +52,8 @@ pub(crate) async fn list(
         }
     }
     for (leader, topics) in by_leader {
-        let Some(address) = cluster.address_of(leader) else { continue };
+        let address = cluster.address_of(leader).filter(|_| !failures.contains_key(&leader));
+        let Some(address) = address else { continue };
         let partition = |index: i32| ListOffsetsPartition {
             partition_index: index,
             timestamp,
@@ -54,7 +69,13 @@ pub(crate) async fn list(
             isolation_level: i8::from(read_committed),
             ..Default::default()
         };
-        let response: ListOffsetsResponse = cluster.ask_at(&address, &request).await?;
+        let response: ListOffsetsResponse = match cluster.ask_at(&address, &request).await {
+            Ok(response) => response,
+            Err(why) => {
+                failures.insert(leader, why);
+                continue;
+            }
+        };
         for topic in response.topics {
             for partition in topic.partitions {
                 if ErrorCode::from_code(partition.error_code) == ErrorCode::None {

@@ -2,7 +2,7 @@
 
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
-use super::offsets::{EARLIEST, LATEST, Partition, list};
+use super::offsets::{EARLIEST, LATEST, Partition, list_reachable};
 use super::units;
 use super::view::{Format, View, print_json, print_line};
 use clap::{ArgAction, Subcommand};
@@ -163,15 +163,17 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
         .iter()
         .filter(|topic| topic.error_code != 0)
         .map(|topic| refused(&name(topic), topic.error_code, None));
-    let failures: Vec<String> = failures.collect();
+    let mut failures: Vec<String> = failures.collect();
     topics.retain(|topic| topic.error_code == 0);
     let partitions: Vec<Partition> = topics
         .iter()
         .flat_map(|t| t.partitions.iter().map(move |p| (name(t), p.partition_index)))
         .collect();
-    let starts = list(cluster, &partitions, EARLIEST, false).await?;
-    let ends = list(cluster, &partitions, LATEST, false).await?;
-    let stable = list(cluster, &partitions, LATEST, true).await?;
+    let mut down = BTreeMap::new();
+    let starts = list_reachable(cluster, &partitions, EARLIEST, false, &mut down).await?;
+    let ends = list_reachable(cluster, &partitions, LATEST, false, &mut down).await?;
+    let stable = list_reachable(cluster, &partitions, LATEST, true, &mut down).await?;
+    failures.extend(down.into_values());
     let sizes = sizes(cluster).await;
     let mut shown = Vec::new();
     for topic in &mut topics {

@@ -64,8 +64,10 @@ impl Probe<'_> {
             runtime::both(brokers, runtime::both(quorum, partitions)).await;
         let (checks, settings): (Vec<_>, Vec<_>) = brokers.into_iter().unzip();
         let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
+        let quorum = cluster_state::quorum(quorum);
+        let partitions = cluster_state::unless_stale(&quorum, partitions);
         let checks = (checks.into_iter().flatten().chain(fenced))
-            .chain([cluster_state::quorum(quorum)])
+            .chain([quorum])
             .chain(partitions)
             .chain(cluster_state::agreement(&settings));
         checks.for_each(|check| self.findings.add(check));

@@ -1,6 +1,6 @@
 //! Judges a cluster's responses: its quorum, partitions, log directories and broker settings.
 
-use super::check::{Check, FREE_PERCENT_MIN, count, size};
+use super::check::{Check, FREE_PERCENT_MIN, Status, count, size};
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
@@ -73,6 +73,16 @@ pub(super) fn quorum(response: Result<DescribeQuorumResponse, String>) -> Check 
     }
     let value = format!("{value}, and these lag or are down: {}", lagging.join(", "));
     Check::warn(NAME, value, "start them before another controller fails")
+}
+
+/// Without an active controller, the metadata can show healthy partitions that are not.
+pub(super) fn unless_stale(quorum: &Check, mut partitions: Vec<Check>) -> Vec<Check> {
+    let is_stale = matches!(quorum.status, Status::Fail);
+    for check in partitions.iter_mut().filter(|one| is_stale && matches!(one.status, Status::Ok)) {
+        let value = "the state of the partitions is unknown, because the metadata may be stale";
+        *check = Check::warn(check.name, value, "restore the controller quorum");
+    }
+    partitions
 }
 
 pub(super) fn lacks_replicas(partition: &MetadataPartition) -> bool {

@@ -19,6 +19,8 @@ pub(super) struct Summary {
     pub(super) members: Option<usize>,
     pub(super) partitions: usize,
     pub(super) unassigned: usize,
+    /// Unassigned partitions that receive records, but have no committed offset and so no lag.
+    unread: usize,
     /// Partitions whose leader did not report an end offset.
     unavailable: usize,
     /// The name and the lag of the partition with the most lag.
@@ -61,6 +63,11 @@ impl Summary {
             members: group.members.as_ref().map(Vec::len),
             partitions: group.partitions.len(),
             unassigned: positions().filter(|one| one.consumers.as_deref() == Some(&[])).count(),
+            unread: (group.partitions.iter())
+                .filter(|(_, one)| one.lag.is_none() && one.consumers.as_deref() == Some(&[]))
+                .filter_map(|(id, _)| snapshot.partition(id)?.rate)
+                .filter(|rate| *rate > 0.0)
+                .count(),
             unavailable: logs().filter(|log| log.end.is_none()).count(),
             most_lag: most_lag
                 .and_then(|((topic, index), one)| Some((format!("{topic}-{index}"), one.lag?))),
@@ -79,12 +86,17 @@ impl Summary {
         let is_recent = self.lag_seconds.is_some_and(|seconds| seconds < KEEPING_UP_SECONDS);
         match self.lag {
             None => Progress::Unknown,
+            Some(_) if self.skips_partitions() => Progress::Behind,
             Some(0) if self.unavailable > 0 => Progress::Unknown,
             Some(0) => Progress::Current,
             Some(_) if is_recent && !self.is_abandoned() => Progress::KeepingUp,
             Some(_) if self.rate_out == Some(0.0) => Progress::Stalled,
             Some(_) => Progress::Behind,
         }
+    }
+
+    fn skips_partitions(&self) -> bool {
+        self.unread > 0 && !self.is_rebalancing && self.members.is_some_and(|count| count > 0)
     }
 
     /// A consumer that assigns partitions itself commits without being a member.
@@ -102,6 +114,7 @@ impl Summary {
             (Progress::Unknown, _) => "has no committed offsets".to_owned(),
             (Progress::Current, _) => "is up to date".to_owned(),
             (Progress::KeepingUp, _) => "is keeping up".to_owned(),
+            _ if self.skips_partitions() => "does not read all its partitions".to_owned(),
             (_, Some(seconds)) if seconds >= 1.0 => format!("is {} behind", duration(seconds)),
             _ if self.lag == Some(1) => "is 1 record behind".to_owned(),
             _ => format!("is {} records behind", grouped(self.lag.unwrap_or(0))),
@@ -247,6 +260,13 @@ mod tests {
             |s| (s.lag_seconds, s.rate_in, s.rate_out) = (None, None, None),
             Progress::Behind,
             "is 360,000 records behind",
+        );
+        check(
+            |s| (s.lag, s.unassigned, s.unread) = (Some(0), 3, 3),
+            Progress::Behind,
+            &format!(
+                "does not read all its partitions: {rates}, 3 of 12 partitions have no consumer"
+            ),
         );
         check(|s| *s = Summary::default(), Progress::Unknown, "has no committed offsets");
         check(

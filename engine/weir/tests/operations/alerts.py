@@ -28,7 +28,7 @@ def start(site, number, settings, *, voters=(), roles="broker,controller"):
         "node.id": number,
         "log.dirs": node.data,
         "weir.metrics.listen": node.metrics,
-        "weir.journal.bytes": 4 * MIB,
+        "weir.journal.bytes": 24 * MIB,
         "auto.create.topics.enable": "false",
         "group.initial.rebalance.delay.ms": 0,
         "ssl.keystore.location": site.top / "node.pem",
@@ -38,6 +38,8 @@ def start(site, number, settings, *, voters=(), roles="broker,controller"):
     if voters:
         listeners += [f"CONTROLLER://{node.controller}"] * ("controller" in roles)
         quorum = ",".join(site.nodes[voter].controller for voter in voters)
+        protocols = "PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT"
+        lines |= {"listener.security.protocol.map": protocols}
         lines |= {"process.roles": roles, "controller.quorum.bootstrap.servers": quorum}
     lines |= {"listeners": ",".join(listeners)} | settings
     file = site.top / f"server-{number}.properties"
@@ -285,20 +287,39 @@ def clients_and_certificate(site):
             prometheus.quiet()
 
 
+def mounting(source, target):
+    """A launcher that mounts in the broker's own namespace, or None without the permission."""
+    mount = f'mount {source} "$0" && exec "$@"'
+    launcher = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, str(target)]
+    if subprocess.run([*launcher, "true"], check=False, capture_output=True).returncode:
+        return print(f"    skipped: an alert on disks needs permission to mount {source}")
+    return launcher
+
+
 def failed_disk(site):
     issue_certificate(site, 365)
     disk, unplugged = site.top / "data-second", site.top / "unplugged"
     node = start(site, 1, {"log.dirs": f"{site.nodes[1].data},{disk}"}).ready()
+    site.weir("topic", "create", "orders", "--partitions", "2", "--config", "segment.bytes=1MiB")
+    producer = Producer(client(node) | {"retries": 0})
     with Prometheus(site, {"weir": [node]}) as prometheus:
         prometheus.quiet()
         disk.rename(unplugged)
         disk.touch()
-        # A standalone broker writes a new topic to the catalog in every log directory.
-        site.run("topic", "create", "orders")
-        prometheus.fires("WeirLogDirectoryOffline", dir=str(disk))
+        # Each log directory has one of the partitions, and one cannot create its next segment.
+        for partition in range(2):
+            send(producer, "orders", [bytes(MIB // 2)] * 6, partition)
+        assert prometheus.fires("WeirReplicasOffline", instance=node.metrics) == 1
+        assert prometheus.fires("WeirPartitionsOffline", job="weir") == 1
         node.kill()
         disk.unlink()
         unplugged.rename(disk)
+        if launcher := mounting('--bind -o ro "$0"', disk):
+            node.launcher, usual = launcher, node.launcher
+            node.start().ready()
+            prometheus.fires("WeirLogDirectoryOffline", dir=str(disk))
+            node.kill()
+            node.launcher = usual
         node.start()
         prometheus.quiet()
 
@@ -308,10 +329,8 @@ def full_disk(site):
     issue_certificate(site, 365)
     disk = site.top / "small"
     disk.mkdir()
-    mount = 'mount -t tmpfs -o size=128m tmpfs "$0" && exec "$@"'
-    launcher = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, str(disk)]
-    if subprocess.run([*launcher, "true"], check=False, capture_output=True).returncode:
-        return print("    skipped: the alerts on disk space need permission to mount a tmpfs")
+    if not (launcher := mounting("-t tmpfs -o size=128m tmpfs", disk)):
+        return
     site.nodes[1].launcher = launcher
     node = start(site, 1, {"log.dirs": disk}).ready()
     ballast = Path(f"/proc/{node.process.pid}/root{disk}/ballast")

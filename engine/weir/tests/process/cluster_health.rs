@@ -82,6 +82,27 @@ fn records_survive_a_failover_and_health_names_each_fault() {
     assert!(String::from_utf8_lossy(&listing.stderr).contains("may be stale"), "{listing:?}");
     assert!(listing.status.success());
     assert_eq!(serde_json::from_slice::<Value>(&listing.stdout).unwrap()[0]["topic"], "t");
+    let output = |command: &str| {
+        String::from_utf8(Running::start(survivor, command).finish(b"").stdout).unwrap()
+    };
+    assert!(output("topic describe t").contains("ISR"));
+    assert!(output("cluster describe").contains("none responds"));
+    let doctor = output("doctor");
+    let line = doctor.lines().find(|line| line.contains("cluster.partitions")).expect(&doctor);
+    assert!(!line.starts_with("ok"), "{doctor}");
+}
+
+#[test]
+fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
+    let broker = Broker::start(&[]);
+    text(&broker.address, "topic create t -p 3", "");
+    text(&broker.address, "group reset-offsets g --topic t:0 --to-earliest --execute", "");
+    let rows: Value =
+        serde_json::from_str(&text(&broker.address, "group lag g --format json", "")).unwrap();
+    assert_eq!(
+        [&rows[0]["partitions"], &rows[0]["unassigned"], &rows[0]["uncommitted"]],
+        [3, 3, 2]
+    );
 }
 
 #[test]

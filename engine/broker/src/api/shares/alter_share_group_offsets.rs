@@ -33,11 +33,10 @@ pub(crate) async fn handle(
         let mut indexes = topic.partitions.iter().map(|partition| partition.partition_index);
         indexes.any(|index| image.has(&topic.topic_name, index))
     };
-    // Of topics that there are not a request may name very many.
     let (mut slice, mut any_is_there) = (Slice::begin(), false);
     for topic in &asked.topics {
         any_is_there |= is_there(topic);
-        slice.rest().await;
+        slice.rest().await; // A request may name very many unknown topics.
     }
     let made = match asked.group_id.as_str() {
         "" => Err(ErrorCode::InvalidGroupId),
@@ -71,16 +70,7 @@ pub(crate) async fn handle(
             };
             let error = altered.err();
             if error.is_none() {
-                let (group, name) = (&asked.group_id, format!("{}-{index}", topic.topic_name));
-                admin_change(
-                    request,
-                    event!(
-                        "Reset a share group's offset.",
-                        group = group,
-                        partition = name,
-                        offset = start
-                    ),
-                );
+                log_reset(request, &asked.group_id, (&topic.topic_name, index), start);
             }
             told.push(AlterShareOffsetsPartitionResponse {
                 partition_index: index,
@@ -95,4 +85,11 @@ pub(crate) async fn handle(
         });
     }
     Ok(response)
+}
+
+fn log_reset(request: &Request, group: &str, (topic, index): (&str, i32), offset: i64) {
+    let name = format!("{topic}-{index}");
+    let text =
+        event!("Reset a share group's offset.", group = group, partition = name, offset = offset);
+    admin_change(request, text);
 }

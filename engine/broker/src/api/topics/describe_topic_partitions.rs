@@ -22,12 +22,8 @@ pub(crate) async fn handle(
     let sees = |name: &str| authorizer.topic(Operation::Describe, name);
     let mut names: BTreeSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
     if names.is_empty() {
-        names = image
-            .by_name
-            .keys()
-            .map(|name| &**name)
-            .filter(|name| authorizer.may_describe_topic(name))
-            .collect();
+        let all = image.by_name.keys().map(|name| &**name);
+        names = all.filter(|name| authorizer.may_describe_topic(name)).collect();
     }
     if asked.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         let refused = |name: &str| unknown(&authorizer, name, ErrorCode::InvalidRequest);

@@ -73,10 +73,12 @@ impl BrokerPage {
         put_metric(out, "weir_metadata_stale", u8::from(status.is_stale(node)));
         put_connections(node, out);
         put_header(out, "weir_directory_offline");
-        for dir in &node.dirs {
-            let (path, is_offline) = (label(&dir.path.to_string_lossy()), dir.health.is_offline());
-            let _ =
-                writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {}", u8::from(is_offline));
+        for path in &node.config.data_dirs {
+            // A directory that failed at startup is not among the node's.
+            let opened = node.dirs.iter().find(|dir| dir.path == *path);
+            let is_offline = u8::from(opened.is_none_or(|dir| dir.health.is_offline()));
+            let path = label(&path.to_string_lossy());
+            let _ = writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {is_offline}");
         }
         request_counts::put_counts(&node.requests, out);
         node.apis.put(out);

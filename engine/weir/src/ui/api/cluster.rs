@@ -39,6 +39,7 @@ pub(super) fn overview(console: &Console) -> Value {
         "problems": problems.collect::<Value>(),
         "controller": { "id": snapshot.controller.id, "voters": snapshot.controller.voters },
         "brokers": brokers.collect::<Value>(),
+        "is_stale": snapshot.controller.error.is_some(),
         "topic_count": snapshot.topics.len(),
         "partitions": {
             "total": counts.total,

@@ -36,6 +36,7 @@ const brokerTable = (page, data) =>
 export function cluster(page, data) {
   const up = data.brokers.filter((broker) => broker.state === "up").length;
   const { partitions, controller } = data;
+  const current = (number) => (data.is_stale ? "–" : count(number));
   const voters = controller.voters.length ? `of ${plural(controller.voters.length, "voter")}` : "no quorum reported";
   return [
     heading("Cluster", data.cluster_id),
@@ -46,13 +47,13 @@ export function cluster(page, data) {
       ["Controller", controller.id == null ? "–" : `Node ${controller.id}`, voters],
       ["Partitions", count(partitions.total), `in ${plural(data.topic_count, "topic")}`],
       ["Groups", count(data.group_count), `${count(data.groups_behind)} behind`],
-      ["Offline", count(partitions.offline), "partitions", partitions.offline > 0 && "critical"],
-      ["Under-replicated", count(partitions.under_replicated), `${count(partitions.under_min_isr)} under min ISR`,
+      ["Offline", current(partitions.offline), "partitions", partitions.offline > 0 && "critical"],
+      ["Under-replicated", current(partitions.under_replicated), `${current(partitions.under_min_isr)} under min ISR`,
         partitions.under_replicated > 0 && "warning"]),
     h("div", { class: "pair" },
       chart(page, "Records per second", data.history, ["In", "records_in_per_second", rate], ["Out", "records_out_per_second", rate]),
       chart(page, "Lag of all groups", data.history, ["Records", "lag", count])),
-    card("Groups with the most lag", h("a", { href: "#/groups" }, "All groups"), groupTable(page, data.groups, "The cluster has no groups.")),
+    card("Groups with the most lag", h("a", { href: "#/groups" }, "All groups"), groupTable(page, data.groups, data.is_stale ? "The groups are unknown." : "The cluster has no groups.")),
     card("Brokers", null, brokerTable(page, data)),
     data.unhealthy_partitions.length > 0 && card("Offline and under-replicated partitions", null,
       table(page, "partitions", data.unhealthy_partitions, "", [

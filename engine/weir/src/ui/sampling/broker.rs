@@ -5,6 +5,7 @@ use super::link::Link;
 use crate::ui::snapshot::{Directory, Group, Partition, Snapshot};
 use model::ErrorCode;
 use std::collections::BTreeMap;
+use wire::ApiKey;
 use wire::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, ListGroupsRequest,
     ListGroupsResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
@@ -41,7 +42,14 @@ impl Probe {
     }
 
     pub(super) async fn read_groups(&mut self) {
-        self.error = self.try_read_groups().await.err();
+        let Err(why) = self.try_read_groups().await else { return };
+        // Without a quorum, a broker that still accepts connections can delay ListGroups.
+        match self.link.version(ApiKey::ListGroups).await {
+            Ok(_) => {
+                self.warning = Some(format!("Broker {} did not list its groups: {why}.", self.id));
+            }
+            Err(_) => self.error = Some(why),
+        }
     }
 
     async fn try_read_groups(&mut self) -> Result<(), String> {
