@@ -67,6 +67,11 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
+    /// Write the man pages
+    Man {
+        /// The directory for the pages
+        dir: std::path::PathBuf,
+    },
 }
 
 /// Commands that make runs, with an example of each. They take every option of a run, which stand once, in `loadgen --help`.

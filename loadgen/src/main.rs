@@ -80,6 +80,9 @@ fn dispatch(cli: Cli) -> Result<ExitStatus, Failure> {
         Some(Command::Selftest(args)) => on_runtime(|session| selftest::run(args, session)),
         Some(Command::Report(args)) => report::again(&args),
         Some(Command::Site(args)) => report::site::run(&args),
+        Some(Command::Man { dir }) => weir::man::write(cli::command(), &dir)
+            .map(|()| ExitStatus::Fine)
+            .map_err(Failure::usage),
         Some(Command::Schema) => report::schema(),
         Some(Command::Completion { shell }) => {
             cli::complete(shell);

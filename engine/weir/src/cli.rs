@@ -20,6 +20,13 @@ pub fn command() -> Command {
             .required(true)
             .value_parser(clap::value_parser!(Shell)),
     );
+    let man = Command::new("man").about("Write the man pages").arg(
+        Arg::new("dir")
+            .value_name("DIR")
+            .help("Directory for the pages")
+            .required(true)
+            .value_parser(clap::value_parser!(PathBuf)),
+    );
     let command = Command::new("weir")
         .version(crate::VERSION)
         .about("A Kafka-compatible broker: one thread per core, on io_uring or epoll")
@@ -32,6 +39,7 @@ pub fn command() -> Command {
         .subcommand(repair_command())
         .subcommands(recovery::commands())
         .subcommand(completion)
+        .subcommand(man)
         .subcommand(Command::new("version").about("Print the version and the commit"));
     admin::augment(command)
 }
@@ -161,6 +169,11 @@ fn run(args: Vec<OsString>) -> ExitCode {
             clap_complete::generate(shell, &mut command(), "weir", &mut script);
             output::write(&script);
             ExitCode::SUCCESS
+        }
+        ("man", args) => {
+            let dir: &PathBuf = args.get_one("dir").expect("clap requires it");
+            crate::man::write(command(), dir)
+                .map_or_else(|why| admin::failed(&why), |()| ExitCode::SUCCESS)
         }
         ("version", _) => {
             output::write(format!("weir {}\n", crate::VERSION).as_bytes());

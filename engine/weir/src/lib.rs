@@ -6,6 +6,7 @@
 mod admin;
 pub mod cli;
 mod doctor;
+pub mod man;
 mod output;
 mod recovery;
 mod serve;

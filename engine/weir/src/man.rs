@@ -1,0 +1,13 @@
+//! Writes the man pages of a program from the definition of its command line.
+
+use std::path::Path;
+
+/// Writes one page for the program and one for each of its commands.
+///
+/// # Errors
+/// The directory cannot be created or written.
+pub fn write(command: clap::Command, dir: &Path) -> Result<(), String> {
+    let written =
+        std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command, dir));
+    written.map_err(|error| format!("{}: {error}; name a writable directory", dir.display()))
+}
