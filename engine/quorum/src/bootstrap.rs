@@ -26,12 +26,14 @@ const DNS_SETTLES_MS: u64 = 8_000;
 pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     if node.cluster_id().is_empty() {
         let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
+        check_id(node, &cluster_id)?;
         let mut identity = node.identity.borrow().clone();
         (identity.cluster_id, identity.voters) = (cluster_id, voters);
         // Before others hear of it: the next start could begin another cluster than the one that they have joined.
         election_state::write(&node.settings.dir, &identity).await?;
         node.identity.replace(identity);
     }
+    check_id(node, &node.cluster_id())?;
     let log = node.log.borrow().end();
     let kept = node.identity.borrow().kept();
     // The log may be ahead of what was kept.
@@ -48,6 +50,16 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     node.log_changed();
     warn_if_it_names_nobody(node);
     Ok(())
+}
+
+fn check_id(node: &Node, id: &str) -> Result<(), String> {
+    match &node.settings.required_cluster_id {
+        Some(required) if required != id => Err(format!(
+            "the quorum belongs to cluster {id}, but weir.cluster.id (CLUSTER_ID) is {required}; \
+             give all nodes the id {id}, or use empty directories"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.

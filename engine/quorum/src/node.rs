@@ -58,6 +58,8 @@ pub struct Settings {
     pub joins: bool,
     /// The id of a cluster that begins with this node.
     pub new_cluster_id: String,
+    /// The id that the cluster must have, if the operator has set one.
+    pub required_cluster_id: Option<String>,
     /// The cluster whose records a broker beside it has. No other one may begin with this node: that would know none of
     /// them, and have them removed.
     pub member_of: Option<String>,

@@ -8,6 +8,7 @@ pub mod cli;
 mod doctor;
 pub mod man;
 mod output;
+mod readiness;
 mod recovery;
 mod serve;
 mod tools;

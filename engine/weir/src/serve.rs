@@ -1,8 +1,13 @@
 //! `weir serve`: turns the command line into a configuration, and runs the broker.
 
-use broker::config::{Config, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, parse_log_format};
+use crate::readiness;
+use broker::config::{
+    Config, Environment, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, mounted_config_file,
+    parse_log_format,
+};
 use broker::observe::logging::{self, Format, Level};
 use broker::server;
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use model::text::printable;
 use std::ffi::OsString;
@@ -14,6 +19,8 @@ use std::process::ExitCode;
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
 /// The positional argument, as in `kafka-server-start.sh server.properties`.
 const FILE: &str = "file";
+const FROM_ENV: &str = "from-env";
+const IMAGE: &str = "image";
 const INITIAL_USERS: &str = "weir.initial.scram.users";
 
 /// The flags that `-h` lists, each with an example value and a summary. They fit on one screen.
@@ -55,6 +62,16 @@ pub(crate) fn with_settings(command: Command) -> Command {
     let options = [
         Arg::new(FILE).value_name("FILE").help("The same as --config FILE"),
         option("config", "FILE", "Kafka's server.properties, or TOML with the same names"),
+        Arg::new(FROM_ENV)
+            .long(FROM_ENV)
+            .action(ArgAction::SetTrue)
+            .help("Read KAFKA_* variables as Kafka's container images do"),
+        Arg::new(IMAGE)
+            .long(IMAGE)
+            .action(ArgAction::SetTrue)
+            .requires(FROM_ENV)
+            .hide_short_help(true)
+            .help("Use the defaults of the container image, and print its ready line"),
         option(
             "override",
             "NAME=VALUE",
@@ -126,16 +143,14 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
     let format = config.log_format;
     logging::set_format(format);
     logging::set_level(config.log_level);
-    config.warnings.extend(unread_environment());
+    config.warnings.extend(unread_environment(args));
+    let node_of_image = args.get_flag(IMAGE).then_some(config.node_id.0);
     let ready = |addresses: &[SocketAddr], metrics: Option<SocketAddr>| {
-        let mut out = std::io::stdout();
-        for address in addresses {
-            let _ = writeln!(out, "listening on {address}");
+        readiness::print(addresses, metrics, node_of_image);
+        if let Err(error) = readiness::notify_systemd() {
+            let text = model::log_event!("The node could not notify systemd.", error = error);
+            logging::line(Level::Warn, "server", &text);
         }
-        if let Some(metrics) = metrics {
-            let _ = writeln!(out, "metrics at http://{metrics}/metrics");
-        }
-        let _ = out.flush();
     };
     let result = server::run(config, Box::new(ready));
     logging::flush();
@@ -169,7 +184,8 @@ fn fail(code: u8, format: Format, why: &str) -> ExitCode {
 /// Whether the command line has one of the arguments that `with_settings` adds.
 pub(crate) fn has_settings(args: &ArgMatches) -> bool {
     let settings = with_settings(Command::new("settings"));
-    settings.get_arguments().any(|argument| args.contains_id(argument.get_id().as_str()))
+    let is_given = |id: &str| args.value_source(id) == Some(ValueSource::CommandLine);
+    settings.get_arguments().any(|argument| is_given(argument.get_id().as_str()))
 }
 
 /// The path of the configuration file, if the command line names one.
@@ -197,9 +213,15 @@ pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
         sources.set("process.roles", "broker");
         sources.set("controller.quorum.auto.join.enable", "true");
     }
-    if let Some(path) = config_file(args)? {
+    let mounted = args.get_flag(IMAGE).then(mounted_config_file).flatten();
+    if let Some(path) = config_file(args)?.or(mounted.as_ref()) {
         sources
             .add_file(path, &std::fs::read(path).map_err(|error| format!("{path}: {error}"))?)?;
+    }
+    let environment = args.get_flag(FROM_ENV).then(|| Environment::read(std::env::vars_os()));
+    let environment = environment.transpose()?;
+    if let Some(environment) = &environment {
+        environment.add_settings(&mut sources)?;
     }
     for setting in SETTINGS {
         if let Some(value) = args.get_one::<String>(setting.name) {
@@ -224,18 +246,21 @@ pub(crate) fn sources_of(args: &ArgMatches) -> Result<Sources, String> {
         }
         sources.set(SERVERS, controllers);
     }
+    if let Some(environment) = &environment {
+        environment.add_defaults(&mut sources, args.get_flag(IMAGE))?;
+    }
     Ok(sources)
 }
 
 /// Kafka's container images turn `KAFKA_*` variables into settings, and users expect that here.
-pub(crate) fn unread_environment() -> Option<String> {
+pub(crate) fn unread_environment(args: &ArgMatches) -> Option<String> {
     let is_setting = |variable: &String| {
         let name = variable.strip_prefix("KAFKA_CFG_").or(variable.strip_prefix("KAFKA_"));
         name.is_some_and(|name| is_known(&name.to_ascii_lowercase().replace('_', ".")))
     };
     let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let names = variables.filter(is_setting).collect::<Vec<_>>().join(", ");
-    (!names.is_empty()).then(|| {
-        format!("These environment variables are not read as settings; use --override: {names}")
+    (!names.is_empty() && !args.get_flag(FROM_ENV)).then(|| {
+        format!("These environment variables are not read as settings without --from-env: {names}")
     })
 }

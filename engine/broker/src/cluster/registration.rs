@@ -162,6 +162,12 @@ async fn try_to_register(
 ) -> Result<Result<i64, String>, String> {
     let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
     let (_, cluster_id) = controllers::find(shard).await?;
+    if let Some(wanted) = node.config.cluster_id.as_ref().filter(|id| **id != cluster_id) {
+        return Ok(Err(format!(
+            "the controllers belong to cluster {cluster_id}, but weir.cluster.id (CLUSTER_ID) is \
+             {wanted}; correct the id or the controller addresses"
+        )));
+    }
     let own = node.member_of.get_or_init(|| cluster_id.clone());
     if *own != cluster_id {
         return Ok(Err(format!(

@@ -82,6 +82,10 @@ pub struct DeadLetterTopics {
 #[allow(missing_docs)]
 pub struct Config {
     pub data_dirs: Vec<PathBuf>,
+    /// The id that the cluster must have.
+    pub cluster_id: Option<String>,
+    /// The limit of the default number of shards where no CPU quota applies.
+    pub default_shards_max: usize,
     /// Per shard and directory; 0: none.
     pub journal_bytes: u64,
     pub retention_check_ms: u64,
@@ -201,7 +205,9 @@ impl Config {
             values = values.without_roles();
         }
         let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
-        Self::clustered_or_standalone(&values).map_err(|why| file + &values.redact(&why))
+        let config = Self::clustered_or_standalone(&values);
+        let config = config.map_err(|why| file + &values.redact(&why))?;
+        Ok(Self { default_shards_max: sources.default_shards_max.unwrap_or(usize::MAX), ..config })
     }
 
     /// Earlier releases ran the file of a single combined node as a standalone broker. Where that
@@ -232,6 +238,8 @@ impl Config {
         let controller = controller.transpose()?;
         let mut config = Self {
             data_dirs,
+            cluster_id: values.cluster_id()?,
+            default_shards_max: usize::MAX,
             journal_bytes: values.journal_bytes()?,
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
             move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
@@ -357,6 +365,18 @@ impl Config {
 }
 
 impl Values {
+    fn cluster_id(&self) -> Result<Option<String>, String> {
+        match self.text("weir.cluster.id") {
+            "" => Ok(None),
+            id if id.len() <= 128 && id.bytes().all(|byte| byte.is_ascii_graphic()) => {
+                Ok(Some(id.to_owned()))
+            }
+            _ => Err("weir.cluster.id (CLUSTER_ID) must be at most 128 ASCII characters without \
+                      spaces, such as 4L6g3nShT-eMCtK--X86sw"
+                .to_owned()),
+        }
+    }
+
     fn dead_letters(&self) -> DeadLetterTopics {
         DeadLetterTopics {
             prefix: self.text("errors.deadletterqueue.topic.name.prefix").to_owned(),

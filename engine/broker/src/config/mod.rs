@@ -1,10 +1,11 @@
 //! The broker's configuration.
 //!
-//! `sources` collects entries from files, flags and overrides. `values` classifies and validates
+//! `sources` collects entries from files, the `environment` and flags. `values` classifies and validates
 //! each entry, whatever its source. `config` checks them together and builds the typed `Config`.
 
 #[allow(clippy::module_inception)]
 mod config;
+mod environment;
 mod initial_users;
 pub mod kafka_settings;
 mod limits;
@@ -20,6 +21,7 @@ mod tests;
 mod values;
 
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
+pub use environment::{Environment, mounted_config_file};
 pub use limits::{FetchSettings, ListenerLimits};
 pub use observability::{LOG_FORMAT, parse_log_format};
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};

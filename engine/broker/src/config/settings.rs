@@ -83,6 +83,9 @@ settings! {
     "process.roles" = "", Text("ROLE[,ROLE]"),
     "Roles of this node in a KRaft cluster: broker, controller or broker,controller. If empty, \
      the node is a standalone broker.";
+    "weir.cluster.id" = "", Text("ID"),
+    "ID of the cluster. A new cluster gets this ID, and the node refuses data and controllers of \
+     another cluster. If empty, a new cluster gets a random ID.";
     "weir.standalone" = "false", Flag,
     "Whether to run as a standalone broker with one replica of each partition, even if other \
      settings describe a cluster.";
@@ -140,6 +143,9 @@ settings! {
     "Password of the private key, if it differs from the keystore password.";
     "ssl.keystore.certificate.chain" = "", Secret("PEM"),
     "Certificate chain in PEM format, as an alternative to a keystore file.";
+    "ssl.certificate.location" = "", Text("FILE"),
+    "PEM file with the certificate chain, if the keystore file has only the private key, as in a \
+     TLS Secret of Kubernetes.";
     "ssl.keystore.key" = "", Secret("PEM"),
     "Private key in PEM format, as an alternative to a keystore file.";
     "ssl.truststore.location" = "", Text("FILE"),

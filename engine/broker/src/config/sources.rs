@@ -1,7 +1,8 @@
-//! Collects settings from a properties file, a TOML file, flags and `--override`.
+//! Collects settings from a properties file, a TOML file, the environment, flags and `--override`.
 //!
 //! This module knows only the syntax of each form. Its errors never quote a value.
 
+use crate::config::values::{SYNONYMS, canonical};
 use std::path::Path;
 
 /// A `server.properties` without `listeners` listens on every interface, as in Kafka.
@@ -20,6 +21,10 @@ pub(super) struct Entry {
 pub struct Sources {
     pub(super) entries: Vec<Entry>,
     pub(super) file: Option<String>,
+    /// The position of the entry that gives a properties file Kafka's default listener.
+    implied_listeners: Option<usize>,
+    /// The limit of the default number of shards where no CPU quota applies.
+    pub(super) default_shards_max: Option<usize>,
 }
 
 impl Sources {
@@ -60,6 +65,7 @@ impl Sources {
         };
         if !is_toml {
             let entries = properties::parse(&properties::decode(bytes));
+            self.implied_listeners = Some(self.entries.len());
             self.set("listeners", KAFKA_LISTENERS);
             for entry in entries.map_err(|why| format!("{path}: {why}"))? {
                 self.push(&entry.name, &entry.value, format!("{path}:{}: ", entry.line));
@@ -104,7 +110,36 @@ impl Sources {
         Ok(())
     }
 
-    fn push(&mut self, name: &str, value: &str, origin: String) {
+    /// The canonical name of each entry that is not merely implied, with its value.
+    fn explicit(&self) -> impl Iterator<Item = (String, &str)> {
+        let entries = self.entries.iter().enumerate();
+        let entries = entries.filter(|(at, _)| Some(*at) != self.implied_listeners);
+        entries.map(|(_, entry)| {
+            let name = canonical(&entry.name);
+            let main = SYNONYMS.iter().find(|row| row.0 == name).map(|row| row.1.to_owned());
+            (main.unwrap_or(name), entry.value.trim())
+        })
+    }
+
+    /// The canonical names of the settings that were given.
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.explicit().map(|(name, _)| name)
+    }
+
+    /// The last value of a setting under any of its names, unless that value is empty.
+    pub(super) fn given(&self, name: &str) -> Option<&str> {
+        let last = self.explicit().filter(|(one, _)| one == name).last();
+        last.map(|(_, value)| value).filter(|value| !value.is_empty())
+    }
+
+    /// Adds a value unless the setting was given. `origin` names its source in messages.
+    pub(super) fn fill(&mut self, name: &str, value: &str, origin: &str) {
+        if !self.names().any(|one| one == name) {
+            self.push(name, value, format!("{origin}: "));
+        }
+    }
+
+    pub(super) fn push(&mut self, name: &str, value: &str, origin: String) {
         self.entries.push(Entry { name: name.to_owned(), value: value.to_owned(), origin });
     }
 }

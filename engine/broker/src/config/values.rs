@@ -188,7 +188,7 @@ impl Values {
     }
 }
 
-fn canonical(name: &str) -> String {
+pub(super) fn canonical(name: &str) -> String {
     let lower = name.to_ascii_lowercase();
     match SETTINGS.iter().find(|setting| setting.alias == Some(name)) {
         Some(setting) => setting.name.to_owned(),

@@ -44,6 +44,7 @@ fn settings(
         ids: here.ids.clone(),
         joins: here.joins,
         new_cluster_id,
+        required_cluster_id: config.cluster_id.clone(),
         member_of: owner.member_of.clone(),
         brings: owner.brings,
         election_timeout_ms: here.election_timeout_ms,

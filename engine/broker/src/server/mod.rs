@@ -3,6 +3,7 @@
 mod acceptor;
 mod binding;
 mod cluster_conversion;
+mod cluster_id;
 mod connection;
 mod controller_metrics;
 mod embedded_controller;

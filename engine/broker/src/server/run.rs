@@ -26,6 +26,7 @@ use crate::replication::checkpoint;
 use crate::server::acceptor::Acceptor;
 use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
 use crate::server::cluster_conversion;
+use crate::server::cluster_id;
 use crate::server::controller_metrics::security_counts;
 use crate::server::embedded_controller::{self, EmbeddedController};
 use crate::server::host_limits::HostResources;
@@ -59,7 +60,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
-use storage::directory::data_dirs::{Place, Recovery, find_within};
+use storage::directory::data_dirs::{Found, Place, Recovery, find_within};
 use storage::directory::high_watermarks;
 use storage::directory::log_manager::{JournalStep, SharedDir, StepOutcome};
 use storage::directory::reserve::Reserve;
@@ -157,9 +158,8 @@ async fn serve_controller(
 ) -> Result<(), String> {
     let (listener, at) = bind_controller(&config).await?.expect("it is one");
     let address = listener.local_address().map_err(|error| error.to_string())?;
-    let cluster_id = embedded_controller::fresh_cluster_id();
-    let beside =
-        EmbeddedController::start(&config, listener, at, cluster_id, &Owner::default(), threads)?;
+    let id = config.cluster_id.clone().unwrap_or_else(embedded_controller::fresh_cluster_id);
+    let beside = EmbeddedController::start(&config, listener, at, id, &Owner::default(), threads)?;
     info!(
         "The controller is listening.",
         node = config.node_id,
@@ -571,10 +571,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
     let shards = means.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
     // The directories only then: a start that cannot listen has not touched them.
-    let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
-    let mut found = found.map_err(|error| error.to_string())?;
-    tell_found(&found);
-    let owner = check_owner(&config, &found).await?;
+    let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
     let store = found.catalog_store();
     let catalog = std::mem::take(&mut found.catalog);
     let (found_dirs, mut recovery) = found.split();
@@ -586,7 +583,6 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
     recovery.left = find_left_tails(&data, &found_dirs, means).await;
     let memory_dir = tell_memory(&recovery.left, &data, means.memory_dir.as_deref()).await;
     let (dirs, shared) = watched(found_dirs, means);
-    let own_cluster_id = dirs[0].superblock().cluster_id.to_string();
     let beside =
         start_controller(&mut config, controller, &own_cluster_id, &owner, &mut means.threads)?;
     let served = config.listeners.iter().zip(&addresses);
@@ -629,6 +625,17 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
     };
     let (node, recovery, brings) = (node.into(), recovery.into(), owner.brings);
     Ok(Started { node, dirs, catalog, store, listeners, recovery, beside, brings })
+}
+
+/// Opens the log directories, and returns them with their owner and the broker's own cluster id.
+async fn open_directories(config: &Config) -> Result<(Found, Owner, String), String> {
+    cluster_id::check_unopened(config).await?;
+    let found = find_within(&config.data_dirs, config.node_id, config.journal_read_bytes_max).await;
+    let found = found.map_err(|error| error.to_string())?;
+    tell_found(&found);
+    let owner = check_owner(config, &found).await?;
+    let id = cluster_id::own(config, &found, &owner).await?;
+    Ok((found, owner, id))
 }
 
 /// Finds and reports what the previous process left in shared memory.

@@ -54,7 +54,7 @@ pub(crate) struct Fitted {
 pub(crate) fn fit(config: &mut Config, host: &Host) -> Result<Fitted, String> {
     let (mut shards, usable_cpus) = (config.shards, host.cpus - spare_cpus(host.cpus));
     if shards == 0 {
-        let by_cpus = usable_cpus.min(host.cpu_quota.unwrap_or(usize::MAX));
+        let by_cpus = usable_cpus.min(host.cpu_quota.unwrap_or(config.default_shards_max));
         shards = by_cpus.min(host.memory_bytes / MEMORY_PER_SHARD).max(1);
     }
     let fixed = shards * SHARD_BYTES + shards * MAILBOX_BYTES;
@@ -189,6 +189,15 @@ mod tests {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let mut config = Config::from_pairs(pairs).unwrap();
         fit(&mut config, host).map(|fitted| (config, fitted))
+    }
+
+    #[test]
+    fn the_images_limit_on_shards_gives_way_to_a_cpu_quota() {
+        for (cpu_quota, shards) in [(None, 4), (Some(16), 16)] {
+            let mut config = Config { default_shards_max: 4, ..Config::from_pairs([]).unwrap() };
+            let host = Host { cpu_quota, ..host(128, 64 * GIB) };
+            assert_eq!(fit(&mut config, &host).unwrap().shards, shards);
+        }
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::path::Path;
 pub const COPY_OF: &str = "copy-of";
 /// The id of the cluster whose controllers decide what is in them.
 pub const MEMBER_OF: &str = "member-of";
+/// The configured cluster id of a standalone broker, which replaces the one in the superblock.
+pub const CLUSTER_ID: &str = "cluster-id";
 /// The epoch in which the broker was last registered, if all that others counted on is on the disk however it has stopped.
 pub const STOPPED_IN_EPOCH: &str = "stopped-in-epoch";
 /// How far the cluster's metadata was committed when the broker last did what it says.

@@ -131,13 +131,14 @@ fn read_settings(args: ArgMatches, deadline: Nanos) -> Result<Config, Check> {
         "reading the settings timed out",
         "check that the files they name are readable, and that DNS resolves the listeners' hosts",
     );
+    let unread = serve::unread_environment(&args);
     let read = move || serve::sources_of(&args).and_then(|sources| Config::read(&sources));
     let job = Job::start(on_timeout.clone(), move |results| drop(results.send(read())));
     let (mut results, failure) = job.finish(deadline);
     let mut config = results.pop().ok_or(failure.unwrap_or(on_timeout))?.map_err(|why| {
         Check::of_message(Status::Fail, "settings", &why, "correct this, and run the command again")
     })?;
-    config.warnings.extend(serve::unread_environment());
+    config.warnings.extend(unread);
     Ok(config)
 }
 

@@ -16,6 +16,7 @@ mod command_line;
 mod connection_options;
 mod console;
 mod doctor;
+mod environment;
 mod fetch;
 mod groups;
 mod host_limits;

@@ -1,0 +1,157 @@
+//! Reads settings from the environment variables of Kafka's container images.
+//!
+//! `Environment::add_settings` adds the variables that name a setting. The other variables, such as
+//! the names of secret files, only fill in settings that nothing else has set, so
+//! `Environment::add_defaults` runs after the flags are known. No error quotes a value.
+
+mod bitnami;
+mod image;
+mod listener_view;
+mod names;
+mod secret_files;
+#[cfg(test)]
+mod tests;
+
+pub use image::mounted_config_file;
+
+use crate::config::sources::Sources;
+use crate::config::standalone::STANDALONE;
+use crate::config::values::OF_LISTENER;
+use listener_view::ListenerView;
+use names::Meaning;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
+
+/// The variables that configure a node.
+pub struct Environment {
+    /// The value of each variable that names a setting, and the setting's name.
+    settings: BTreeMap<String, (String, String)>,
+    /// The variables that an image's scripts would translate.
+    own: BTreeMap<String, String>,
+    /// The variables are in the form of Bitnami's image, whose defaults then apply.
+    is_bitnami: bool,
+    /// The directory below which the images' fixed paths are. Only tests change it.
+    root: PathBuf,
+}
+
+impl Environment {
+    /// Classifies the variables.
+    ///
+    /// # Errors
+    /// A variable cannot be obeyed.
+    pub fn read(variables: impl Iterator<Item = (OsString, OsString)>) -> Result<Self, String> {
+        let (settings, own) = (BTreeMap::new(), BTreeMap::new());
+        let mut found = Self { settings, own, is_bitnami: false, root: "/".into() };
+        for (name, value) in variables {
+            let name = name.to_string_lossy();
+            if names::is_relevant(&name) {
+                let value = value.into_string();
+                found.add(&name, value.map_err(|_| format!("{name}: the value must be UTF-8"))?)?;
+            }
+        }
+        Ok(found)
+    }
+
+    fn add(&mut self, variable: &str, value: String) -> Result<(), String> {
+        self.is_bitnami |= variable.starts_with("KAFKA_CFG_") || bitnami::is_own(variable);
+        match names::meaning(variable, &value) {
+            Meaning::Nothing => {}
+            Meaning::Refused(remedy) => return Err(format!("{variable} {remedy}")),
+            Meaning::Own => drop(self.own.insert(variable.to_owned(), value)),
+            Meaning::Setting(name) => drop(self.settings.insert(variable.into(), (value, name))),
+            Meaning::FileOf(target) => {
+                let content = secret_files::read(variable, Path::new(&value))?;
+                let is_set = |this: &Self| {
+                    this.own.contains_key(target) || this.settings.contains_key(target)
+                };
+                if !is_set(self) {
+                    self.add(target, content)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the settings, which override those that `sources` already has.
+    ///
+    /// # Errors
+    /// Two variables contradict each other, or a security setting is for an unknown listener.
+    pub fn add_settings(&self, sources: &mut Sources) -> Result<(), String> {
+        let (of_listeners, general): (Vec<_>, Vec<_>) =
+            self.settings.iter().partition(|(_, (_, name))| name.starts_with(OF_LISTENER));
+        let mut seen: BTreeMap<String, (&str, &str)> = BTreeMap::new();
+        for (variable, (value, name)) in general.into_iter().chain(of_listeners) {
+            let name = match name.starts_with(OF_LISTENER) {
+                true => names::of_listener(name, &ListenerView::of(sources))
+                    .map_err(|why| format!("{variable}: {why}"))?,
+                false => name.clone(),
+            };
+            match seen.insert(name.clone(), (variable, value)) {
+                Some((other, before)) if before != value => {
+                    return Err(format!("{other} and {variable} both set {name}; remove one"));
+                }
+                _ => sources.push(&name, value, format!("{variable}: ")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills in the settings that the images derive from other variables. With `is_image`, this
+    /// includes the defaults of Weir's image.
+    ///
+    /// # Errors
+    /// A variable cannot be obeyed.
+    pub fn add_defaults(&self, sources: &mut Sources, is_image: bool) -> Result<(), String> {
+        self.check_zookeeper(sources)?;
+        if let Some(level) = self.own.get(names::LOG_LEVEL) {
+            let level = if level.eq_ignore_ascii_case("OFF") { "error" } else { level };
+            sources.fill("weir.log.level", level, names::LOG_LEVEL);
+        }
+        if let Some(advertised) = sources.given("advertised.listeners") {
+            let listeners = image::on_all_addresses(advertised);
+            sources.fill("listeners", &listeners, "advertised.listeners");
+        }
+        if is_image {
+            image::check_init_scripts(&self.path(image::INIT_SCRIPTS))?;
+            image::add_defaults(sources, self.is_bitnami);
+        }
+        let listeners = ListenerView::of(sources);
+        secret_files::add(self, &listeners, sources)?;
+        if self.is_bitnami {
+            bitnami::add(self, &listeners, sources)?;
+        }
+        bitnami::check_plaintext(self, &listeners)
+    }
+
+    /// Brokers that share a ZooKeeper would each become a cluster of their own.
+    fn check_zookeeper(&self, sources: &Sources) -> Result<(), String> {
+        let is_true = |name| sources.given(name).is_some_and(|is| is.eq_ignore_ascii_case("true"));
+        if sources.given("zookeeper.connect").is_none()
+            || sources.given("process.roles").is_some()
+            || is_true(STANDALONE)
+        {
+            return Ok(());
+        }
+        // Bitnami's image has a factor of 1 by default, so only the broker id hints at others.
+        let id = sources.given("node.id").and_then(|id| id.parse::<i32>().ok());
+        let is_alone = match sources.given(OFFSETS_FACTOR) {
+            Some(factor) => factor == "1",
+            None => self.is_bitnami && !matches!(id, Some(2..1000)),
+        };
+        if is_alone {
+            return Ok(());
+        }
+        Err("Weir does not use ZooKeeper, so brokers that share KAFKA_ZOOKEEPER_CONNECT would be \
+             separate clusters; for one broker set KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1, and \
+             for several set KAFKA_PROCESS_ROLES and KAFKA_CONTROLLER_QUORUM_VOTERS"
+            .to_owned())
+    }
+
+    /// The place of one of the images' absolute paths.
+    fn path(&self, absolute: &str) -> PathBuf {
+        self.root.join(absolute.trim_start_matches('/'))
+    }
+}

@@ -1,0 +1,189 @@
+//! Tests of environments in the forms of the three images.
+
+use super::{Environment, image};
+use crate::config::{Config, Sources};
+use runtime::fs::TemporaryDir;
+use std::path::Path;
+
+const SECRET: &str = "hunter2";
+
+/// `variables` are `NAME=VALUE`, separated by whitespace.
+fn sources_below(root: &Path, variables: &str) -> Result<Sources, String> {
+    let pairs = variables.split_whitespace().map(|one| one.split_once('=').unwrap());
+    let mut environment = Environment::read(pairs.map(|(n, v)| (n.into(), v.into())))?;
+    environment.root = root.to_owned();
+    let mut sources = Sources::default();
+    environment.add_settings(&mut sources)?;
+    environment.add_defaults(&mut sources, true)?;
+    Ok(sources)
+}
+
+fn sources(variables: &str) -> Result<Sources, String> {
+    sources_below(Path::new("/nonexistent"), variables)
+}
+
+fn config(variables: &str) -> Config {
+    Config::read(&sources(variables).unwrap()).unwrap()
+}
+
+#[track_caller]
+fn refused(variables: &str, cause: &str) {
+    let error = sources(variables).and_then(|all| Config::read(&all)).map(drop).unwrap_err();
+    assert!(error.contains(cause) && !error.contains(SECRET), "{variables}: {error}");
+}
+
+#[test]
+fn without_variables_the_image_serves_localhost() {
+    let config = config("PATH=/bin");
+    assert_eq!(config.listeners[0].advertised.as_ref().unwrap().to_string(), "localhost:9092");
+    assert!(config.listeners[0].address.ip().is_unspecified());
+    assert_eq!((config.metrics_listen.unwrap().port(), config.default_shards_max), (9404, 4));
+}
+
+#[test]
+fn names_follow_the_rules_of_each_image() {
+    let config = config(
+        "KAFKA_NUM_PARTITIONS=6 KAFKA_CFG_NODE_ID=7 KAFKA_WEIR_SHARDS=3 KAFKA_LOG_DIR=/d \
+         CLUSTER_ID=abc KAFKA_LOG4J_ROOT_LOGLEVEL=WARN KAFKA_MAX_MESSAGE_BYTES=5000 \
+         KAFKA_WEIR_METRICS_LISTEN= KAFKA_LOG_RETENTION_MS= \
+         KAFKA_ADVERTISED_LISTENERS=A_B://kafka:1,C-D://localhost:2 \
+         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A_B:PLAINTEXT,C-D:PLAINTEXT \
+         KAFKA_LISTENER_NAME_A__B_MAX_CONNECTIONS=4 KAFKA_LISTENER_NAME_C___D_MAX_CONNECTIONS=5",
+    );
+    assert_eq!((config.num_partitions, config.node_id.0, config.shards), (6, 7, 3));
+    assert_eq!((config.message_max_bytes, config.metrics_listen), (5000, None));
+    assert_eq!(config.data_dirs, [Path::new("/d")]);
+    assert_eq!(config.cluster_id.as_deref(), Some("abc"));
+    assert_eq!(config.set["weir.log.level"], "WARN");
+    assert_eq!(config.set["listener.name.a_b.max.connections"], "4");
+    assert_eq!(config.set["listener.name.c-d.max.connections"], "5");
+    let bound = config.listeners.iter().map(|one| (one.address.ip().is_unspecified(), &*one.name));
+    assert_eq!(bound.collect::<Vec<_>>(), [(true, "A_B"), (true, "C-D")]);
+    assert_eq!(config.warnings, [""; 0]);
+}
+
+#[test]
+fn a_listener_and_a_mechanism_keep_their_punctuation() {
+    let all = sources(
+        "KAFKA_LISTENERS=SASL_SSL://:1,SASL://:2 \
+         KAFKA_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_SASL_JAAS_CONFIG=a \
+         KAFKA_LISTENER_NAME_SASL_SSL_CLIENT_AUTH=b KAFKA_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH=c",
+    );
+    let all = all.unwrap();
+    assert_eq!(all.get("listener.name.sasl_ssl.scram-sha-256.sasl.jaas.config"), Some("a"));
+    assert_eq!(all.get("listener.name.sasl.ssl.client.auth"), Some("b"));
+    assert_eq!(all.get("listener.name.sasl_ssl.ssl.client.auth"), Some("c"));
+}
+
+#[test]
+fn variables_of_the_jvm_and_of_kubernetes_are_no_settings() {
+    let config = config(
+        "KAFKA_HEAP_OPTS=-Xmx1g KAFKA_JMX_PORT=9101 KAFKA_VERSION=4 KAFKA_PORT=tcp://10.0.0.1:9092 \
+         KAFKA_SERVICE_HOST=10.0.0.1 KAFKA_AUTH_PORT_80_TCP_ADDR=10.0.0.2 KAFKA_ENABLE_KRAFT=yes \
+         KAFKA_AUTH_PORT=tcp://10.0.0.2:80 KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE=false \
+         KAFKA_ZOOKEEPER_PASSWORD=x KAFKA_NUM_PARTITION=3",
+    );
+    let [warning] = &config.warnings[..] else { panic!("{:?}", config.warnings) };
+    assert!(warning.starts_with("KAFKA_NUM_PARTITION: ") && warning.contains("num.partitions?"));
+}
+
+#[test]
+fn a_variable_that_cannot_be_obeyed_is_refused_by_name() {
+    for variable in [
+        "KAFKA_NUM_PARTITIONS=many",
+        "KAFKA_SSL_CLIENTAUTH=required",
+        "KAFKA_CFG_AUTHORIZER_CLASS=x",
+        "KAFKA_LISTENER_NAME_EXTRENAL_SSL_CLIENT_AUTH=required",
+        "KAFKA_NODE_ID_COMMAND=hostname",
+        "KAFKA_CLIENT_PASSWORDS=hunter2",
+        "KAFKA_CLIENT_PASSWORDS_FILE=hunter2",
+        "KAFKA_TLS_CLIENT_AUTH=required",
+        "KAFKA_SSL_KEY_CREDENTIALS=hunter2",
+        "ALLOW_PLAINTEXT_LISTENER=no",
+    ] {
+        refused(variable, variable.split_once('=').unwrap().0);
+    }
+    refused("KAFKA_NODE_ID=1 KAFKA_CFG_NODE_ID=2", "both set node.id");
+    refused("CLUSTER_ID=a KAFKA_CLUSTER_ID=b", "both set weir.cluster.id");
+    refused("KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEY_CREDENTIALS=hunter2", "must name a file");
+    refused("KAFKA_CFG_LISTENERS=SSL://:1", "no keystore");
+    refused("KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1", "no default password");
+    let two_users = "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_CLIENT_USERS=a,b";
+    refused(&format!("{two_users} KAFKA_CLIENT_PASSWORDS=hunter2"), "one password for each");
+}
+
+#[test]
+fn zookeeper_is_accepted_only_for_a_single_broker() {
+    for alone in [
+        "KAFKA_ZOOKEEPER_CONNECT=zk:2181 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1",
+        "KAFKA_CFG_ZOOKEEPER_CONNECT=zk:2181 KAFKA_BROKER_ID=1",
+    ] {
+        assert!(config(alone).warnings[0].contains("standalone"));
+    }
+    refused("KAFKA_ZOOKEEPER_CONNECT=zk:2181", "separate clusters");
+    refused("KAFKA_CFG_ZOOKEEPER_CONNECT=zk:2181 KAFKA_BROKER_ID=2", "separate clusters");
+}
+
+#[test]
+fn bitnamis_users_reach_only_their_listeners() {
+    let config = config(
+        "KAFKA_CFG_PROCESS_ROLES=broker,controller KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=1@a:3 \
+         KAFKA_CFG_LISTENERS=CLIENT://:1,INTERNAL://:2,CONTROLLER://:3 \
+         KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT,\
+         CONTROLLER:SASL_PLAINTEXT KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER \
+         KAFKA_CFG_INTER_BROKER_LISTENER_NAME=INTERNAL \
+         KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN \
+         KAFKA_CFG_SASL_MECHANISM_CONTROLLER_PROTOCOL=PLAIN KAFKA_CLIENT_USERS=alice;bob \
+         KAFKA_CLIENT_PASSWORDS=a]1,b KAFKA_INTER_BROKER_USER=peer KAFKA_INTER_BROKER_PASSWORD=p,q \
+         KAFKA_CONTROLLER_PASSWORD=c",
+    );
+    let users = |listener: &str| {
+        let entry = &config.set[&format!("listener.name.{listener}.plain.sasl.jaas.config")];
+        let options = auth::jaas::Login::read(entry).unwrap().options.into_iter();
+        let users = options
+            .filter_map(|(name, value)| Some(format!("{}:{value}", name.strip_prefix("user_")?)));
+        users.collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(users("client"), "alice:a]1 bob:b");
+    assert_eq!(users("internal"), "alice:a]1 bob:b peer:p,q");
+    assert_eq!(users("controller"), "controller_user:c");
+    for hash in auth::scram::Hash::ALL {
+        assert!(config.initial_users.credential(hash, "bob").is_some());
+    }
+}
+
+#[test]
+fn mounted_files_supply_keystores_and_passwords() {
+    let root = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+    let write = |file: &str, text: &str| {
+        let path = root.path().join(file);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    };
+    let password = write("etc/kafka/secrets/creds", "hunter2\r\n");
+    let store = write("etc/kafka/secrets/k.jks", "");
+    let variables = "KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEYSTORE_FILENAME=k.jks \
+                     KAFKA_SSL_KEYSTORE_CREDENTIALS=creds";
+    let all = sources_below(root.path(), variables).unwrap();
+    assert_eq!(all.get("ssl.keystore.location"), Some(&*store));
+    assert_eq!(all.get("ssl.keystore.password"), Some(SECRET));
+
+    let store = write("opt/bitnami/kafka/config/certs/kafka.keystore.jks", "");
+    let variables =
+        format!("KAFKA_CFG_LISTENERS=SSL://:1 KAFKA_CERTIFICATE_PASSWORD_FILE={password}");
+    let all = sources_below(root.path(), &variables).unwrap();
+    assert_eq!(all.get("ssl.keystore.location"), Some(&*store));
+    assert_eq!(all.get("ssl.keystore.password"), Some(SECRET));
+    assert_eq!(all.get("ssl.client.auth"), Some("required"));
+
+    write("docker-entrypoint-initdb.d/acls.sh", "");
+    assert!(sources_below(root.path(), "").map(drop).unwrap_err().contains("set-up container"));
+}
+
+#[test]
+fn data_goes_to_bitnamis_directory_only_if_a_volume_is_there() {
+    let of = |point: &str| image::log_directory(&format!("1 0 0:1 / {point} rw - ext4 /dev/a rw"));
+    assert_eq!(of("/bitnami"), "/bitnami/kafka/data");
+    assert_eq!(of("/bitnami/kafka/config"), "/var/lib/kafka/data");
+}

@@ -1,0 +1,97 @@
+//! `weir serve --from-env`, the cluster id, and the notification of systemd.
+
+use crate::common::free_port;
+use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use wire::messages::{MetadataRequest, MetadataResponse};
+
+fn weir(broker: &Logged, arguments: &str) -> String {
+    let mut command = Command::new(WEIR);
+    let output = command.args(arguments.split(' ')).args(["-b", &broker.address]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn with_id(data: &Path, id: &str, args: &[&str]) -> Command {
+    let mut command = serve(&[], data, args);
+    command.arg("--from-env").env("CLUSTER_ID", id);
+    command
+}
+
+fn cluster_id(broker: &Logged) -> String {
+    let response: MetadataResponse = broker.client().ask(&MetadataRequest::default(), 12);
+    response.cluster_id.unwrap()
+}
+
+#[test]
+fn variables_rank_between_the_file_and_the_flags_and_need_the_flag() {
+    let dir = temporary();
+    let file = dir.path().join("server.properties");
+    std::fs::write(&file, "num.partitions=2\nmax.connections=200\nmessage.max.bytes=2000\n")
+        .unwrap();
+    for (flag, expected) in [(&["--from-env"][..], "300"), (&[], "200")] {
+        let args = [&[file.to_str().unwrap(), "--num.partitions", "4"], flag].concat();
+        let mut command = serve(&[], &dir.path().join("data"), &args);
+        command.env("KAFKA_NUM_PARTITIONS", "3").env("KAFKA_CFG_MAX_CONNECTIONS", "300");
+        let broker = Logged::start(command);
+        let described = weir(&broker, "config describe broker 1");
+        let rows =
+            [["num.partitions", "4"], ["max.connections", expected], ["message.max.bytes", "2000"]];
+        for row in rows {
+            let is_row = |line: &str| line.split_whitespace().take(2).eq(row);
+            assert!(described.lines().any(is_row), "{described}");
+        }
+        assert_eq!(broker.stop().contains("without --from-env"), flag.is_empty());
+    }
+}
+
+#[test]
+fn the_cluster_id_names_a_new_cluster_and_refuses_the_data_of_another() {
+    let (dir, port) = (temporary(), free_port());
+    let listeners = format!("listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}");
+    let combined = ["--process.roles", "broker,controller", "--override", &listeners];
+    // The second start converts the standalone broker, and the third forms a cluster directly.
+    for (data, mode) in [("a", &[][..]), ("a", &combined), ("b", &combined)] {
+        let data = dir.path().join(data);
+        let broker = Logged::start(with_id(&data, "test-cluster", mode));
+        weir(&broker, "topic create orders --if-not-exists");
+        assert_eq!(cluster_id(&broker), "test-cluster");
+        broker.stop();
+        let said = refusal(with_id(&data, "other", mode), &data);
+        assert!(said.contains("belongs to cluster test-cluster"), "{said}");
+        let broker = Logged::start(serve(&[], &data, mode));
+        assert_eq!(cluster_id(&broker), "test-cluster");
+        broker.stop();
+    }
+}
+
+#[test]
+fn a_broker_with_topics_keeps_its_random_cluster_id() {
+    let dir = temporary();
+    let broker = Logged::start(serve(&[], dir.path(), &[]));
+    weir(&broker, "topic create orders");
+    let id = cluster_id(&broker);
+    broker.stop();
+    let Err((code, log)) = Logged::try_start(&mut with_id(dir.path(), "other", &[])) else {
+        panic!("the broker started")
+    };
+    assert!(code == Some(1) && log.contains(&format!("set it to {id}")), "{log}");
+    assert!(weir(&Logged::start(with_id(dir.path(), &id, &[])), "topic list").contains("orders"));
+}
+
+#[test]
+fn systemd_is_notified_once_the_broker_serves() {
+    let dir = temporary();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    let mut command = serve(&[], &dir.path().join("data"), &[]);
+    command.env("NOTIFY_SOCKET", &path);
+    let _broker = Logged::start(command);
+    let mut message = [0; 64];
+    let length = socket.recv(&mut message).unwrap();
+    assert_eq!(&message[..length], b"READY=1\n");
+}
