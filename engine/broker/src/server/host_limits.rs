@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
+use storage::directory::data_dir::DataDir;
 
 /// Where a machine has memory that outlives processes.
 const MEMORY_DIR: &str = "/dev/shm";
@@ -69,6 +70,8 @@ impl HostResources {
         io_backend::choose(config.io);
         let reserved = Threads::reserve(&names);
         let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;
+        let checked = runtime.block_on(check_directories(config));
+        checked.expect("only a simulated runtime stops")?;
         logging::start()?;
         thread::on_shortage(warn_of_thread_limit);
         if let Some(denial) = io_backend::fallback() {
@@ -100,6 +103,15 @@ impl HostResources {
             runtime,
         ))
     }
+}
+
+/// Refuses the data of another program or cluster before anything is logged, so that the cause is
+/// the only line of output.
+async fn check_directories(config: &Config) -> Result<(), String> {
+    for dir in config.data_dirs.iter().filter(|_| config.is_broker()) {
+        DataDir::check_not_foreign(dir).map_err(|error| error.to_string())?;
+    }
+    super::cluster_id::check_unopened(config).await
 }
 
 /// The CPUs of the shards, in their order. The CPUs that are left for interrupts are the first

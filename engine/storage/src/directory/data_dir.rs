@@ -257,7 +257,11 @@ impl DataDir {
         }
     }
 
-    fn check_not_foreign(path: &Path) -> Result<(), StorageError> {
+    /// Checks that a directory is missing, empty or Weir's. It changes nothing.
+    ///
+    /// # Errors
+    /// The directory has files of another program. The text has the remedy.
+    pub fn check_not_foreign(path: &Path) -> Result<(), StorageError> {
         assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         let Some(name) = Self::foreign_file(path) else { return Ok(()) };
         let is_of_kafka =
@@ -265,8 +269,8 @@ impl DataDir {
         let why = match is_of_kafka {
             true => format!(
                 "the directory holds data of Apache Kafka ({KAFKA_MARKER}), whose file format Weir \
-                 does not read; choose a new or empty directory for --log.dirs, and copy the \
-                 topics as docs/operations/migrate-from-kafka.md describes"
+                 does not read; choose a new or empty directory or volume for --log.dirs, and copy \
+                 the topics as docs/operations/migrate-from-kafka.md describes"
             ),
             false => format!(
                 "the directory is not empty and is not a Weir data directory: it contains \

@@ -56,7 +56,9 @@ impl Environment {
     }
 
     fn add(&mut self, variable: &str, value: String) -> Result<(), String> {
-        self.is_bitnami |= variable.starts_with("KAFKA_CFG_") || bitnami::is_own(variable);
+        self.is_bitnami |= variable.starts_with("KAFKA_CFG_")
+            || bitnami::is_own(variable)
+            || [names::ALLOW_PLAINTEXT, "KAFKA_ENABLE_KRAFT"].contains(&variable);
         match names::meaning(variable, &value) {
             Meaning::Nothing => {}
             Meaning::Refused(remedy) => return Err(format!("{variable} {remedy}")),

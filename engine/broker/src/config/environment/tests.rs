@@ -117,6 +117,7 @@ fn zookeeper_is_accepted_only_for_a_single_broker() {
     for alone in [
         "KAFKA_ZOOKEEPER_CONNECT=zk:2181 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1",
         "KAFKA_CFG_ZOOKEEPER_CONNECT=zk:2181 KAFKA_BROKER_ID=1",
+        "KAFKA_ZOOKEEPER_CONNECT=zk:2181 ALLOW_PLAINTEXT_LISTENER=yes",
     ] {
         assert!(config(alone).warnings[0].contains("standalone"));
     }
