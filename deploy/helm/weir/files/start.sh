@@ -1,0 +1,62 @@
+#!/bin/sh
+# Starts the node of one pod. The pod's ordinal is the node id, and decides the node's roles.
+# The StatefulSet supplies the variables, and further flags of `weir serve` as arguments.
+set -eu
+
+: "${POD_NAME:?}" "${POD_IP:?}" "${POD_DOMAIN:?}" "${CONTROLLERS:?}"
+
+refuse() {
+  echo "weir: $*" >&2
+  exit 2
+}
+
+# The name of the log directory records the size of the quorum. Volumes outlive their release, and
+# a later release with another size would leave the voters without a majority.
+volume=/var/lib/kafka/data
+log_dir=$volume/quorum-of-$CONTROLLERS
+for entry in "$volume"/*; do
+  case $entry in
+    "$log_dir" | "$volume/lost+found" | "$volume/*") ;;
+    "$volume"/quorum-of-*)
+      refuse "the volume of $POD_NAME belongs to a cluster with controllers=${entry##*-}, but this" \
+        "release has controllers=$CONTROLLERS; restore the earlier values of replicas and controllers"
+      ;;
+    *)
+      [ -d "$log_dir" ] ||
+        refuse "the volume of $POD_NAME holds $entry, which this chart did not create; use an empty volume"
+      ;;
+  esac
+done
+
+# The passwords are substituted into quoted JAAS options, where these characters change the meaning.
+for file in /etc/weir/sasl/*-password; do
+  [ -e "$file" ] || continue
+  # The period keeps the shell from removing a final line break.
+  password=$(cat "$file" && echo .)
+  case $password in
+    . | *[\"\\]* | *[[:cntrl:]]*)
+      refuse "${file##*/} in the SASL Secret is empty, or contains a double quote, a backslash or" \
+        "a control character such as a final line break; store a password without them"
+      ;;
+  esac
+done
+
+case $POD_IP in
+  *:*) any='[::]' ;;
+  *) any=0.0.0.0 ;;
+esac
+id=${POD_NAME##*-}
+host=$POD_NAME.$POD_DOMAIN
+roles=broker
+listeners=CLIENT://$any:9092,INTERNAL://$any:9094
+advertised=CLIENT://$host:9092,INTERNAL://$host:9094
+if [ "$id" -lt "$CONTROLLERS" ]; then
+  roles=broker,controller
+  listeners=$listeners,CONTROLLER://$any:9093
+  advertised=$advertised,CONTROLLER://$host:9093
+fi
+
+exec weir serve --from-env --image /etc/weir/config/server.properties \
+  --node.id "$id" --process.roles "$roles" --log.dirs "$log_dir" \
+  --listeners "$listeners" --advertised.listeners "$advertised" \
+  --weir.metrics.listen "$any:9404" "$@"

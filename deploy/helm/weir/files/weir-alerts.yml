@@ -1,0 +1,243 @@
+# Prometheus alert rules for Weir. The job label identifies a cluster.
+# Each runbook_url is relative to the top of Weir's repository.
+groups:
+  - name: weir-availability
+    rules:
+      # A job belongs to Weir if its name says so, or if it recently had Weir's metrics.
+      - alert: WeirNodeDown
+        expr: |
+          max by (job, instance) (up) == 0
+          and on (job)
+          (up{job=~".*weir.*"} or last_over_time(weir_build_info[1d]))
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} of {{ $labels.job }} does not respond to scrapes."
+          runbook_url: docs/operations/alerts.md#weirnodedown
+
+      - alert: WeirNodeNotReady
+        expr: weir_ready == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.instance }} of {{ $labels.job }} is running, but is not ready."
+          runbook_url: docs/operations/alerts.md#weirnodenotready
+
+      # Brokers that follow Apache Kafka controllers are healthy without an active one in their job.
+      - alert: WeirNoActiveController
+        expr: |
+          max by (job) (weir_controller_active) == 0
+          and on (job)
+          (weir_quorum_epoch or weir_controller_known == 0 or weir_metadata_stale == 1)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.job }} has no active controller."
+          runbook_url: docs/operations/alerts.md#weirnoactivecontroller
+
+      # Each standalone broker is its own controller, and has no quorum.
+      - alert: WeirMultipleActiveControllers
+        expr: sum by (job) (weir_controller_active and on (job, instance) weir_quorum_epoch) > 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} report that they are the active controller."
+          runbook_url: docs/operations/alerts.md#weirmultipleactivecontrollers
+
+      - alert: WeirMetadataStale
+        expr: weir_metadata_stale == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Node {{ $labels.instance }} of {{ $labels.job }} receives no metadata from a controller."
+          runbook_url: docs/operations/alerts.md#weirmetadatastale
+
+  - name: weir-replication
+    rules:
+      # Each replica's broker reports a leaderless partition, so a sum would count it repeatedly.
+      - alert: WeirPartitionsOffline
+        expr: max by (job) (weir_cluster_partitions_offline or weir_partitions_leaderless) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions of {{ $labels.job }} have no leader (at least {{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirpartitionsoffline
+
+      - alert: WeirUnderMinIsr
+        expr: sum by (job) (weir_partitions_under_min_in_sync) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions of {{ $labels.job }} are below min.insync.replicas and reject acks=all ({{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirunderminisr
+
+      - alert: WeirUnderReplicated
+        expr: sum by (job) (weir_partitions_under_replicated) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions of {{ $labels.job }} have a replica outside the ISR ({{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirunderreplicated
+
+      # In this rule and the other rules on rare events, the second clause finds an event that
+      # happened between the start of the process and its first scrape.
+      - alert: WeirUncleanElection
+        expr: |
+          increase(weir_elections_total{kind="unclean"}[1h]) > 0
+          or
+          (weir_elections_total{kind="unclean"} > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: critical
+        annotations:
+          summary: "Cluster {{ $labels.job }} elected an out-of-sync replica, and may have lost records."
+          runbook_url: docs/operations/alerts.md#weiruncleanelection
+
+      - alert: WeirRecordsTruncated
+        expr: |
+          increase(weir_given_up_records_total[1h]) > 0
+          or
+          (weir_given_up_records_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: critical
+        annotations:
+          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} truncated committed records."
+          runbook_url: docs/operations/alerts.md#weirrecordstruncated
+
+  - name: weir-storage
+    rules:
+      - alert: WeirLogDirectoryOffline
+        expr: weir_directory_offline == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Log directory {{ $labels.dir }} on {{ $labels.instance }} is offline."
+          runbook_url: docs/operations/alerts.md#weirlogdirectoryoffline
+
+      - alert: WeirReplicasOffline
+        expr: weir_partitions_refused > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replicas on {{ $labels.instance }} are offline after a storage error ({{ $value }})."
+          runbook_url: docs/operations/alerts.md#weirreplicasoffline
+
+      - alert: WeirDiskSpaceLow
+        expr: weir_directory_free_bytes / weir_directory_total_bytes < 0.15
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Log directory {{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free space."
+          runbook_url: docs/operations/alerts.md#weirdiskspacelow
+
+      - alert: WeirDiskFillingUp
+        expr: |
+          weir_directory_free_bytes / weir_directory_total_bytes < 0.4
+          and
+          predict_linear(weir_directory_free_bytes[1h], 4 * 3600) < 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Log directory {{ $labels.dir }} on {{ $labels.instance }} will be full within 4 hours at its current rate."
+          runbook_url: docs/operations/alerts.md#weirdiskfillingup
+
+      - alert: WeirCorruptData
+        expr: |
+          increase(weir_refilled_bytes_total[1h]) > 0
+          or
+          (weir_refilled_bytes_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} repaired corrupt data from another replica."
+          runbook_url: docs/operations/alerts.md#weircorruptdata
+
+  - name: weir-clients
+    rules:
+      # Transaction markers can leave a caught-up group a few offsets behind indefinitely.
+      - alert: WeirConsumerLag
+        expr: |
+          max by (job, group, topic) (
+            weir_group_lag_seconds > 300 and weir_group_lag_records > 10
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind on topic {{ $labels.topic }} of {{ $labels.job }}."
+          runbook_url: docs/operations/alerts.md#weirconsumerlag
+
+      - alert: WeirGroupMetricsIncomplete
+        expr: |
+          max by (job, instance) (weir_group_samples_left_out) > 0
+          or
+          (max by (job, instance) (up{page="groups"}) == 0 and on (job, instance) weir_ready == 1)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The group metrics of {{ $labels.instance }} are incomplete, so consumer lag can go unnoticed."
+          runbook_url: docs/operations/alerts.md#weirgroupmetricsincomplete
+
+      # Other APIs, and the excluded errors, are part of normal handshakes and retries.
+      # `for` exceeds the range, so that the burst of errors after a leader change does not fire.
+      - alert: WeirRequestsFailing
+        expr: |
+          sum by (job, api) (rate(weir_requests_failed_total{
+            api=~"Produce|Fetch|ListOffsets|OffsetCommit|TxnOffsetCommit|EndTxn|ShareFetch|ShareAcknowledge"
+          }[5m]))
+            / sum by (job, api) (rate(weir_requests_total[5m])) > 0.01
+          and
+          sum by (job, api) (rate(weir_request_errors_total{
+            error!~"CONCURRENT_TRANSACTIONS|REBALANCE_IN_PROGRESS|STALE_MEMBER_EPOCH"
+          }[5m]))
+            / sum by (job, api) (rate(weir_requests_total[5m])) > 0.01
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.api }} requests to {{ $labels.job }} fail."
+          runbook_url: docs/operations/alerts.md#weirrequestsfailing
+
+      - alert: WeirRequestsSlow
+        expr: |
+          histogram_quantile(0.99, sum by (job, instance, api, le) (
+            rate(weir_request_seconds_bucket{api=~"Produce|Fetch"}[5m])
+          )) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The p99 latency of {{ $labels.api }} requests on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/alerts.md#weirrequestsslow
+
+  - name: weir-security
+    rules:
+      - alert: WeirCertificateExpiring
+        expr: weir_certificate_expiry_seconds < 14 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days, or has expired."
+          runbook_url: docs/operations/alerts.md#weircertificateexpiring
+
+      - alert: WeirAuthenticationFailing
+        expr: sum by (job, listener) (rate(weir_logins_failed_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Clients keep failing to authenticate on listener {{ $labels.listener }} of {{ $labels.job }}."
+          runbook_url: docs/operations/alerts.md#weirauthenticationfailing

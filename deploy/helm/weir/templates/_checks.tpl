@@ -1,0 +1,57 @@
+{{/* Refusals that compare values with each other or with the installed release, or that need a remedy. */}}
+
+{{- define "weir.checkValues" -}}
+{{- $name := include "weir.name" . -}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) -}}
+  {{- fail (printf "%s cannot name a Service and its pods; set fullnameOverride to at most 52 lower-case letters, digits and hyphens that start with a letter" $name) -}}
+{{- end -}}
+{{- $replicas := int .Values.replicas -}}
+{{- $controllers := int (include "weir.controllers" .) -}}
+{{- if eq $replicas 2 -}}
+  {{- fail "a quorum of 2 stops when either node fails; set replicas to 1, or to at least 3" -}}
+{{- end -}}
+{{- if lt $replicas $controllers -}}
+  {{- fail (printf "every controller needs a pod; set replicas to at least %d" $controllers) -}}
+{{- end -}}
+{{- if and (not .Values.sasl.existingSecret) (or .Values.sasl.plainUsers .Values.sasl.superUsers) -}}
+  {{- fail "sasl.plainUsers and sasl.superUsers need SASL; set sasl.existingSecret" -}}
+{{- end -}}
+{{- if and .Values.sasl.plainUsers (not .Values.tls.existingSecret) -}}
+  {{- fail "PLAIN sends the password itself, so sasl.plainUsers needs TLS; set tls.existingSecret" -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "weir.checkSettings" -}}
+{{- $storage := `log\.dirs?|metadata\.log\.dir|weir\.tail\.shared` -}}
+{{- $identity := `(node|broker)\.id|process\.roles|controller\.quorum\.(voters|bootstrap\.servers|auto\.join\.enable)` -}}
+{{- $standalone := `zookeeper\..*|weir\.(standalone|shards\.as\.brokers|shadow\..*)` -}}
+{{- $listeners := `(advertised\.)?listeners|listener\.security\.protocol\.map|controller\.listener\.names|inter\.broker\.listener\.name|security\.inter\.broker\.protocol|weir\.metrics\.listen|listener\.name\.(internal|controller)\.(ssl|sasl)\..*` -}}
+{{- $managed := printf `^(%s|%s|%s|%s|config\.providers.*)$` $storage $identity $standalone $listeners -}}
+{{- $security := `password|jaas|login\.config|scram\.users|ssl\.(key|trust|ca\.|certificate)|sasl\.(enabled\.)?mechanism|^authorizer\.class\.name$|^super\.users$` -}}
+{{- range $name, $value := .Values.settings -}}
+  {{- if regexMatch $security (lower $name) -}}
+    {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
+  {{- else if regexMatch $managed (lower $name) -}}
+    {{- fail (printf "settings: the chart manages %s; remove it" $name) -}}
+  {{- else if and (contains "ssl." $name) (not $.Values.tls.existingSecret) -}}
+    {{- fail (printf "settings: %s needs TLS; set tls.existingSecret" $name) -}}
+  {{- else if and (regexMatch `replication\.factor$|min\.isr$|^min\.insync\.replicas$` $name) (gt (int $value) (int $.Values.replicas)) -}}
+    {{- fail (printf "settings: %s exceeds the number of brokers; lower it, or raise replicas" $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* `helm template` finds no installed release. The selector and files/start.sh then protect the quorum. */}}
+{{- define "weir.checkUpgrade" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "weir.name" .) -}}
+{{- if $installed -}}
+  {{- $controllers := include "weir.controllers" . -}}
+  {{- $before := dig "spec" "selector" "matchLabels" "weir/controllers" $controllers $installed -}}
+  {{- if ne $before $controllers -}}
+    {{- fail (printf "the installed cluster has controllers=%s, and these values would change that to %s; restore replicas and controllers, or install a new release and migrate to it" $before $controllers) -}}
+  {{- end -}}
+  {{- if and (lt (int .Values.replicas) (int $installed.spec.replicas)) (not .Values.brokersAreDrained) -}}
+    {{- fail (printf "these values remove the brokers with ids from %d; drain each with `weir cluster balance --without ID --execute`, and then set brokersAreDrained=true" (int .Values.replicas)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}

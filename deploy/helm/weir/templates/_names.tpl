@@ -1,0 +1,35 @@
+{{/* The names, labels and sizes that several objects share. */}}
+
+{{- define "weir.name" -}}
+{{- .Values.fullnameOverride | default (ternary .Release.Name (printf "%s-weir" .Release.Name) (contains "weir" .Release.Name)) -}}
+{{- end -}}
+
+{{/* The DNS domain in which each pod has its name. */}}
+{{- define "weir.podDomain" -}}
+{{ include "weir.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "weir.controllers" -}}
+{{- if eq (toString .Values.controllers) "auto" -}}
+{{ min 3 (int .Values.replicas) }}
+{{- else -}}
+{{ int .Values.controllers }}
+{{- end -}}
+{{- end -}}
+
+{{- define "weir.selector" -}}
+app.kubernetes.io/name: weir
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "weir.labels" -}}
+{{ include "weir.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end -}}
+
+{{/* The security protocol of every listener. */}}
+{{- define "weir.protocol" -}}
+{{ if .Values.sasl.existingSecret }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- end -}}

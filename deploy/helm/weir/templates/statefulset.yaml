@@ -1,0 +1,163 @@
+# The nodes of the cluster. The pods meet the "restricted" Pod Security Standard.
+{{- include "weir.checkValues" . }}
+{{- include "weir.checkSettings" . }}
+{{- include "weir.checkUpgrade" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "weir.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "weir.labels" . | nindent 4 }}
+spec:
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ include "weir.name" . }}-headless
+  # No pod is ready before the quorum exists, so an ordered start would never finish.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ int .Values.minReadySeconds }}
+  updateStrategy:
+    type: {{ .Values.updateStrategy }}
+  selector:
+    matchLabels:
+      {{- include "weir.selector" . | nindent 6 }}
+      # A selector is immutable, so Kubernetes rejects an update that changes the quorum's size.
+      weir/controllers: {{ include "weir.controllers" . | quote }}
+  template:
+    metadata:
+      labels:
+        {{- include "weir.labels" . | nindent 8 }}
+        weir/controllers: {{ include "weir.controllers" . | quote }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations:
+        weir/config-checksum: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      # A Service named kafka would otherwise add KAFKA_* variables, which the broker reads.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
+      securityContext:
+        runAsNonRoot: true
+        fsGroupChangePolicy: OnRootMismatch
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- $peers := dict "matchLabels" (include "weir.selector" . | fromYaml) }}
+          {{- $term := dict "topologyKey" .Values.antiAffinity.topologyKey "labelSelector" $peers }}
+          {{- if eq .Values.antiAffinity.mode "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{- toYaml $term | nindent 16 }}
+          {{- end }}
+      containers:
+        - name: weir
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [/bin/sh, /etc/weir/config/start.sh]
+          args: {{- include "weir.quorumFlags" . | nindent 12 }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_IP
+              valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            - name: POD_DOMAIN
+              value: {{ include "weir.podDomain" . }}
+            - name: CONTROLLERS
+              value: {{ include "weir.controllers" . | quote }}
+            # These two let `kubectl exec POD -- weir ...` run without flags.
+            - name: WEIR_BOOTSTRAP_SERVER
+              value: $(POD_NAME).$(POD_DOMAIN):9092
+            - name: WEIR_COMMAND_CONFIG
+              value: /etc/weir/config/client.properties
+          ports:
+            - {name: client, containerPort: 9092}
+            - {name: controller, containerPort: 9093}
+            - {name: internal, containerPort: 9094}
+            - {name: metrics, containerPort: 9404}
+          # /readyz depends on the other pods, so it must never cause a restart.
+          startupProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 150
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/kafka/data}
+            - {name: tail, mountPath: /var/lib/kafka/tail}
+            - {name: config, mountPath: /etc/weir/config, readOnly: true}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/weir/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.sasl.existingSecret }}
+            - {name: sasl, mountPath: /etc/weir/sasl, readOnly: true}
+            {{- end }}
+      volumes:
+        # This volume outlives a container, so acks=1 records survive a crash of the process.
+        - name: tail
+          emptyDir: {medium: Memory}
+        - name: config
+          configMap:
+            name: {{ include "weir.name" . }}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              {{- range list "tls.crt" "tls.key" "ca.crt" }}
+              - {key: {{ . }}, path: {{ . }}}
+              {{- end }}
+        {{- end }}
+        {{- with .Values.sasl.existingSecret }}
+        - name: sasl
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              {{- range concat (list "node" "admin") $.Values.sasl.plainUsers }}
+              - {key: {{ . }}-password, path: {{ . }}-password}
+              {{- end }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

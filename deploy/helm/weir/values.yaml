@@ -1,0 +1,96 @@
+# The values of the chart. values.schema.json refuses any other name.
+
+# The number of brokers: 1, or at least 3. A release of 1 cannot grow.
+replicas: 3
+# The number of brokers, from ordinal 0, that are also KRaft controllers: auto, 3, 5 or 7.
+# auto means 3, or 1 for a single broker. The number cannot change after the installation.
+controllers: auto
+# Set this for the one upgrade that lowers replicas, after you have drained the removed brokers.
+brokersAreDrained: false
+
+image:
+  # Weir has no published image. Push yours to a registry that the cluster can reach.
+  repository: weir
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets with registry credentials.
+  pullSecrets: []
+
+# Broker settings, such as `num.partitions: 6`. They are stored in a ConfigMap, so the chart
+# refuses secrets here, and also the settings that it manages itself.
+settings: {}
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt in PEM format. It enables TLS on every listener.
+  existingSecret: ""
+
+sasl:
+  # A Secret with node-password and admin-password. It enables SCRAM-SHA-512 on every listener,
+  # and ACLs.
+  existingSecret: ""
+  # Users that authenticate with PLAIN, for clients without a working SCRAM. This requires TLS.
+  # The Secret holds the password of each as NAME-password.
+  plainUsers: []
+  # Users that bypass ACLs, in addition to node and admin.
+  superUsers: []
+
+# Each broker has one volume. Kubernetes does not let an upgrade change these two values.
+persistence:
+  size: 20Gi
+  # The default is the cluster's default StorageClass.
+  storageClass: ""
+
+# The broker sizes its caches from the memory limit, which includes the shared-memory tail cache.
+# It runs one shard per CPU of a CPU limit, and at most 4 shards without one.
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+antiAffinity:
+  # With required, each pod needs its own topology domain. With preferred, pods may share one,
+  # and the loss of that domain can then stop the cluster.
+  mode: required
+  topologyKey: kubernetes.io/hostname
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# RollingUpdate replaces the next pod when the previous one has been ready for minReadySeconds.
+# With OnDelete, a pod changes only when you delete it.
+updateStrategy: RollingUpdate
+minReadySeconds: 30
+# A controlled shutdown takes up to 30 s, and the broker then closes its logs.
+terminationGracePeriodSeconds: 45
+
+# Set the three ids to null on a platform that assigns them, such as OpenShift.
+podSecurityContext:
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  # The usual default profiles deny io_uring, so the broker uses epoll. To use io_uring, name a
+  # profile that allows it, with `type: Localhost` and `localhostProfile: PATH`.
+  seccompProfile:
+    type: RuntimeDefault
+
+podLabels: {}
+podAnnotations: {}
+
+# The name of the StatefulSet and of the client Service. The default is RELEASE-weir, or the
+# release's name if that contains "weir".
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# These two objects need the Prometheus Operator. Its selectors may require labels.
+podMonitor:
+  enabled: false
+  labels: {}
+prometheusRule:
+  # The rules cover every Weir cluster of a Prometheus, so enable them in only one release.
+  enabled: false
+  labels: {}
+  # The address of the top of Weir's repository, which turns each runbook_url into a link.
+  runbookBaseUrl: ""
