@@ -12,10 +12,11 @@ use crate::bench::results::publish;
 use crate::bench::{profile, regressions, scenarios};
 use crate::check::{mutants, simulations, soak, tidy};
 use crate::compat::{clients, differential, exactly_once, mixed_cluster, operations, suites};
-use crate::release::{audit, dist, install_test};
+use crate::release::{audit, dist, image, install_test};
 use crate::support::seccomp;
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -36,8 +37,26 @@ enum Verb {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Build an archive with both programs, stripped, their completions and the licences
-    Dist,
+    /// Build the release archive, the container image and the Debian package in target/dist
+    Dist {
+        /// Package the weir and loadgen of this directory instead of a release build
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+    },
+    /// Print the third-party licences that the container image includes
+    ImageLicences,
+    /// Build the container image and run it as a container engine does (needs root and kcat)
+    ImageTest {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+        /// Use the weir and loadgen of this directory instead of building them
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+        /// Instead of testing, report the time to ready and the idle memory of a release build
+        #[arg(long, conflicts_with = "only")]
+        bench: bool,
+    },
     /// Install with cargo and from the archive, and run the main job with and without io_uring
     InstallTest,
     /// Check dependency directions, file headers, sizes, links and vocabulary
@@ -223,11 +242,20 @@ enum Verb {
     Results(publish::Options),
 }
 
+/// Makes a path absolute, because commands run at the top of the checkout.
+fn existing_path(text: &str) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(text)
+}
+
 fn main() -> ExitCode {
     let done = match Xtask::parse().verb {
         Verb::Check(options) => check::run(options),
         Verb::DenyIoUring { command } => seccomp::run(&command),
-        Verb::Dist => dist::run().map(drop),
+        Verb::Dist { programs: None } => dist::run().map(drop),
+        Verb::Dist { programs: Some(programs) } => dist::package(&programs).map(drop),
+        Verb::ImageLicences => image::third_party_licences().map(|text| print!("{text}")),
+        Verb::ImageTest { bench: true, programs, .. } => image::bench(programs.as_deref()),
+        Verb::ImageTest { only, programs, .. } => image::test(&only, programs.as_deref()),
         Verb::InstallTest => install_test::run(),
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => clients::run(),

@@ -17,7 +17,7 @@ const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 pub(crate) enum Part {
     /// Every test that does I/O, on io_uring and on epoll, and the real clients on epoll
     Backends,
-    /// `cargo install` and the release archive, each running the main job outside the checkout
+    /// `cargo install` and the release archive, each running the main job, and the container image
     Install,
     /// Upgrades from the binaries of every release, and their flags, JSON fields, metrics and API versions
     Releases,
@@ -59,7 +59,10 @@ impl Part {
         use Step::Xtask;
         match self {
             Self::Backends => vec![Step::Backends],
-            Self::Install => vec![Xtask(&["install-test"], &["git"])],
+            Self::Install => vec![
+                Xtask(&["install-test"], &["git"]),
+                Xtask(&["image-test"], &["python3", "kcat", "ip", "openssl", "keytool"]),
+            ],
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
             Self::Criterion => vec![

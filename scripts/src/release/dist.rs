@@ -1,6 +1,7 @@
-//! `cargo xtask dist`: an archive with both programs, their shell completions and all licences.
+//! `cargo xtask dist`: an archive with both programs, their shell completions and all licences, and
+//! the container image.
 
-use crate::release::licences;
+use crate::release::{image, licences};
 use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
 
@@ -12,13 +13,18 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "share/fish/vendor_completions.d/{}.fish"),
 ];
 
-/// Builds the archive and its checksum in `target/dist`, and returns the archive's path.
+/// Makes a release build, and packages it as [`package`] does.
 pub(crate) fn run() -> Result<PathBuf, String> {
     steps::run(
         "cargo",
         &["build", "--release", "--locked", "--quiet", "-p", "weir", "-p", "loadgen"],
     )?;
-    let built = steps::target_dir()?.join("release");
+    package(&steps::target_dir()?.join("release"))
+}
+
+/// Packages the programs of a directory into `target/dist`, with a checksum beside each file.
+/// Returns the archive's path.
+pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
     let platform = steps::output("rustc", &["--print", "host-tuple"])?;
     // "weir 0.1.0 (919a7f9)" becomes "weir-0.1.0-919a7f9".
     let version = steps::output(&text(&built.join("weir")), &["--version"])?;
@@ -48,11 +54,24 @@ pub(crate) fn run() -> Result<PathBuf, String> {
         &[&owner[..], &["-C", &text(&dist), "-czf", &text(&archive), &name]].concat(),
     )?;
     let _ = std::fs::remove_dir_all(&stage);
-    let sum = steps::output("sha256sum", &[&text(&archive)])?;
-    let sum = sum.trim_start_matches('\\').split(' ').next().unwrap_or_default();
-    write(&dist.join(format!("{name}.tar.gz.sha256")), &format!("{sum}  {name}.tar.gz\n"))?;
-    println!("{}", archive.display());
+    write_checksum(&archive)?;
+    if image::has_debian_packages() {
+        let oci_archive = dist.join(format!("{name}.oci.tar"));
+        image::build(built, &oci_archive)?;
+        write_checksum(&oci_archive)?;
+    } else {
+        println!("    skipped: the image: apt-get is missing; build deploy/image/Dockerfile");
+    }
     Ok(archive)
+}
+
+/// Writes `FILE.sha256` for `sha256sum --check`, and prints the path of the finished file.
+fn write_checksum(file: &Path) -> Done {
+    let name = file.file_name().unwrap_or_default().display();
+    let line = format!("{}  {name}\n", image::sha256(file)?);
+    write(Path::new(&format!("{}.sha256", text(file))), &line)?;
+    println!("{}", file.display());
+    Ok(())
 }
 
 pub(crate) fn text(path: &Path) -> String {

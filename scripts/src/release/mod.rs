@@ -2,5 +2,6 @@
 
 pub(crate) mod audit;
 pub(crate) mod dist;
+pub(crate) mod image;
 pub(crate) mod install_test;
 pub(crate) mod licences;

@@ -58,7 +58,7 @@ class Image:
                 assert (hashlib.sha256(data).hexdigest(), len(data)) == (digest, descriptor["size"])
                 return data
 
-            (descriptor,) = json.load(archive.extractfile("index.json"))["manifests"]
+            descriptor = json.load(archive.extractfile("index.json"))["manifests"][0]
             self.manifest = json.loads(blob(descriptor))
             self.config = json.loads(blob(self.manifest["config"]))["config"]
             for layer in self.manifest["layers"]:
