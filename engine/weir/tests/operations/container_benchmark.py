@@ -1,0 +1,49 @@
+"""Reports how soon the image that WEIR_IMAGE names is ready, and its resident memory when idle.
+
+The argument is the number of rounds. The time runs from the start of the image's command on a new
+volume to its ready line, and so excludes what a container engine adds.
+"""
+
+import os
+import statistics
+import sys
+import tempfile
+import time
+
+from container import Image, Network
+from image_basics import KRAFT, READY, status
+
+IDLE_SECONDS = 3
+CASES = {
+    "defaults": {},
+    "defaults on 4 or more CPUs": {"KAFKA_WEIR_SHARDS": "4"},
+    "one KRaft node": KRAFT,
+}
+
+
+def measure(image, variables):
+    with Network() as network:
+        node = image.run(network, "kafka", variables, memory=None)
+        node.wait_for_log(READY)
+        seconds = time.monotonic() - node.started
+        time.sleep(IDLE_SECONDS)
+        assert node.is_healthy()
+        return seconds, int(status(node.pid)["VmRSS"][0]) * 1024 / 1e6
+
+
+def main(rounds):
+    with tempfile.TemporaryDirectory(prefix="weir-benchmark-") as scratch:
+        image = Image(os.environ["WEIR_IMAGE"], scratch)
+        results = [[measure(image, case) for case in CASES.values()] for _ in range(rounds)]
+    print(f"Median and maximum of {rounds} rounds on {os.cpu_count()} CPUs, with no memory limit.")
+    print("The targets for the defaults are 0.5 s and 40 MB.")
+    for name, runs in zip(CASES, zip(*results, strict=True), strict=True):
+        seconds, megabytes = zip(*runs, strict=True)
+        print(
+            f"{name:28} ready in {statistics.median(seconds):.3f} s ({max(seconds):.3f}),"
+            f" {statistics.median(megabytes):.1f} MB resident ({max(megabytes):.1f})"
+        )
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))
