@@ -1,0 +1,8 @@
+# Connects Grafana to the Prometheus of compose.yaml.
+apiVersion: 1
+datasources:
+  - name: Prometheus
+    type: prometheus
+    access: proxy
+    url: http://prometheus:9090
+    isDefault: true

@@ -1,0 +1,192 @@
+"""Runs deploy/compose, and compose files written for Kafka's images, with Weir's image.
+
+In each file of compose_files, `x-test` states what must hold:
+  clients     kcat settings with which a record is produced and then consumed in a group
+  rejected    kcat settings that must not reach the cluster
+  brokers     the number of brokers, if it is not 1
+  topics      the partition counts of the topics that jobs create
+  persistent  whether the records outlast the containers
+  refusal     a pattern in the one line with which every node exits
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+from functools import partial
+from pathlib import Path
+
+import yaml
+from compose_project import Project, load
+from container import Network
+from nodes import TOP, until
+
+FILES = Path(__file__).with_name("compose_files")
+DEPLOY = TOP / "deploy/compose"
+STORE_COMMANDS = """
+new="openssl req -x509 -newkey rsa:2048 -nodes"
+signed="-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE"
+$new -keyout ca.key -out ca.crt -subj /CN=ca
+$new $signed -keyout client.key -out client.crt -subj /CN=client
+$new $signed -keyout node.key -out node.crt -subj /CN=node \
+    -addext subjectAltName=DNS:localhost,DNS:kafka
+echo store-secret > store-password
+openssl pkcs12 -export -in node.crt -inkey node.key -out node.p12 -passout file:store-password
+keytool -importkeystore -srckeystore node.p12 -srcstorepass store-secret \
+    -destkeystore kafka.keystore.jks -deststoretype JKS -deststorepass store-secret
+keytool -importcert -noprompt -file ca.crt \
+    -keystore kafka.truststore.jks -storetype JKS -storepass store-secret
+"""
+
+
+def kcat(project, settings, *args, input=None):
+    line = ["kcat"]
+    for name, value in settings.items():
+        line += ["-X", f"{name}={project.directory / value if value[:2] == './' else value}"]
+    return project.network.run([*line, *args], input)
+
+
+def succeeded(done):
+    assert done.returncode == 0, f"{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def metadata(project, client):
+    done = kcat(project, client, "-L", "-J")
+    return json.loads(done.stdout) if done.returncode == 0 else {"brokers": [], "topics": []}
+
+
+def await_brokers(project, client, count):
+    until(f"{count} brokers serve", lambda: len(metadata(project, client)["brokers"]) == count)
+
+
+def produce(project, client, topic):
+    succeeded(kcat(project, client, "-P", "-t", topic, input=f"a record of {topic}\n"))
+
+
+def consume(project, client, topic, group):
+    """A group also needs the offsets topic, whose replication factor is easily misread."""
+    flags = ["-X", "auto.offset.reset=earliest", "-c", "1", "-G", group, topic]
+    assert succeeded(kcat(project, client, *flags)) == f"a record of {topic}\n"
+
+
+def check_serves(project, expected):
+    project.up()
+    first = expected["clients"][0]
+    await_brokers(project, first, expected.get("brokers", 1))
+    topics = {one["topic"]: len(one["partitions"]) for one in metadata(project, first)["topics"]}
+    assert expected.get("topics", {}).items() <= topics.items(), topics
+    for number, client in enumerate(expected["clients"]):
+        produce(project, client, f"probe-{number}")
+        consume(project, client, f"probe-{number}", "first")
+    for client in expected.get("rejected", []):
+        assert kcat(project, client, "-L", "-m", "2").returncode != 0, client
+    for name, container in (project.nodes | project.jobs).items():
+        assert not re.search(r"\w-secret", container.logs()), f"{name} logged a password"
+    if expected.get("persistent"):
+        project.down()
+        # Jobs need not be repeatable, so only the nodes return.
+        for name, service in project.services.items():
+            if not {"entrypoint", "command"} & set(service):
+                project.start(name)
+        await_brokers(project, first, expected.get("brokers", 1))
+        consume(project, first, "probe-0", "second")
+
+
+def check_refuses(project, pattern):
+    project.start_all()
+    assert len(project.nodes) > 1
+    for node in project.nodes.values():
+        assert node.wait() == 2
+        (line,) = node.logs().splitlines()
+        assert re.search(pattern, line), line
+
+
+def foreign_file(name, image, site):
+    directory = shutil.copytree(FILES, site.top / "project")
+    if ".jks" in (FILES / name).read_text():
+        if not shutil.which("keytool"):
+            print("    skipped: the compose files with JKS stores need keytool")
+            return
+        line = ["sh", "-ec", STORE_COMMANDS]
+        subprocess.run(line, cwd=directory / "secrets", check=True, capture_output=True)
+    subprocess.run(["chmod", "-R", "a+rX", directory], check=True)
+    with Network() as network:
+        project = Project(directory / name, image, network, site.top)
+        expected = project.document["x-test"]
+        if "refusal" in expected:
+            check_refuses(project, expected["refusal"])
+        else:
+            check_serves(project, expected)
+
+
+def check_image_tag(project):
+    for name, node in project.nodes.items():
+        version = succeeded(node.exec(["weir", "version"])).split()[1]
+        assert project.services[name]["image"] == f"weir:{version}"
+
+
+def single_node(image, site):
+    clients = [{"bootstrap.servers": "127.0.0.1:9092"}, {"bootstrap.servers": "weir:9092"}]
+    with Network() as network:
+        project = Project(DEPLOY / "single-node/compose.yaml", image, network, site.top)
+        check_serves(project, {"clients": clients, "persistent": True})
+        check_image_tag(project)
+        assert "probe-0" in succeeded(project.nodes["weir"].exec(["weir", "topic", "list"]))
+
+
+def check_monitoring(project):
+    """Prometheus and Grafana do not run, so this follows their configuration by hand."""
+    mounted = {}
+    for name in ("prometheus", "grafana"):
+        for target, source in map(project.mount, project.document["services"][name]["volumes"]):
+            mounted[target.removesuffix(":ro")] = source
+    prometheus = yaml.safe_load(mounted["/etc/prometheus/prometheus.yml"].read_text())
+    assert all(f"/etc/prometheus/{name}" in mounted for name in prometheus["rule_files"])
+    for job in prometheus["scrape_configs"]:
+        targets = job["static_configs"][0]["targets"]
+        assert [target.split(":")[0] for target in targets] == list(project.services)
+        urls = [f"http://{target}{job.get('metrics_path', '/metrics')}" for target in targets]
+        assert "weir_" in succeeded(project.nodes["weir-1"].exec(["wget", "-qO-", *urls]))
+    dashboards = yaml.safe_load(
+        mounted["/etc/grafana/provisioning/dashboards/weir.yml"].read_text()
+    )
+    assert f"{dashboards['providers'][0]['options']['path']}/weir.json" in mounted
+
+
+def three_nodes(image, site):
+    client = {"bootstrap.servers": "127.0.0.1:19092,127.0.0.1:29092,127.0.0.1:39092"}
+    with Network() as network:
+        project = Project(DEPLOY / "three-nodes/compose.yaml", image, network, site.top)
+        check_serves(project, {"clients": [client], "brokers": 3})
+        check_image_tag(project)
+        check_monitoring(project)
+        assert project.nodes["weir-1"].stop() == 0
+        await_brokers(project, client, 2)
+        produce(project, client, "probe-0")
+        consume(project, client, "probe-0", "second")
+        line = ["kafka-topics", "--bootstrap-server", "weir-2:9092", "--describe"]
+        found = project.nodes["weir-2"].exec([*line, "--under-replicated-partitions"])
+        assert re.search(r"\tTopic: probe-0\tPartition: 0\t.*\tIsr: [23],[23]\n", succeeded(found))
+
+
+def valid_for_compose(_image, _site):
+    """Compose itself accepts every file, and substitutes variables as `load` does."""
+    if not shutil.which("docker-compose"):
+        print("    skipped: the validation of the compose files needs docker-compose")
+        return
+    for file in [*DEPLOY.glob("*/compose.yaml"), *FILES.glob("*.yaml")]:
+        line = ["docker-compose", "--file", file, "config", "--format", "json"]
+        variables = {"PATH": os.environ["PATH"]}
+        done = subprocess.run(line, env=variables, capture_output=True, text=True, check=False)
+        services = json.loads(succeeded(done))["services"]
+        for name, service in load(file)["services"].items():
+            assert services[name]["image"] == service["image"], file
+
+
+SCENARIOS = {
+    "single-node": single_node,
+    "three-nodes": three_nodes,
+    "valid-for-compose": valid_for_compose,
+} | {file.stem: partial(foreign_file, file.name) for file in sorted(FILES.glob("*.yaml"))}
