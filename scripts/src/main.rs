@@ -12,7 +12,7 @@ use crate::bench::results::publish;
 use crate::bench::{profile, regressions, scenarios};
 use crate::check::{mutants, simulations, soak, tidy};
 use crate::compat::{clients, differential, exactly_once, mixed_cluster, operations, suites};
-use crate::release::{audit, dist, image, install_test};
+use crate::release::{audit, deb_test, dist, image, install_test};
 use crate::support::seccomp;
 use clap::{Parser, Subcommand};
 use std::ffi::OsString;
@@ -57,7 +57,16 @@ enum Verb {
         #[arg(long, conflicts_with = "only")]
         bench: bool,
     },
-    /// Install with cargo and from the archive, and run the main job with and without io_uring
+    /// Build the Debian package, and run it under systemd in a disposable copy of this machine (needs root)
+    DebTest {
+        /// Only the scenarios whose names contain this
+        #[arg(default_value = "")]
+        only: String,
+        /// Package the weir and loadgen of this directory instead of a release build
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+    },
+    /// Install with cargo, from the archive and from the Debian package, and run the main job with and without io_uring
     InstallTest,
     /// Check dependency directions, file headers, sizes, links and vocabulary
     Tidy,
@@ -256,6 +265,7 @@ fn main() -> ExitCode {
         Verb::ImageLicences => image::third_party_licences().map(|text| print!("{text}")),
         Verb::ImageTest { bench: true, programs, .. } => image::bench(programs.as_deref()),
         Verb::ImageTest { only, programs, .. } => image::test(&only, programs.as_deref()),
+        Verb::DebTest { only, programs } => deb_test::run(&only, programs.as_deref()),
         Verb::InstallTest => install_test::run(),
         Verb::Tidy => tidy::run(),
         Verb::Compat { suite: None, .. } => clients::run(),

@@ -1,7 +1,7 @@
 //! `cargo xtask dist`: an archive with both programs, their shell completions and all licences, and
 //! the container image.
 
-use crate::release::{image, licences};
+use crate::release::{deb, image, licences};
 use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
 
@@ -37,6 +37,7 @@ pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
         write(&stripped, "")?;
         steps::run("strip", &["-o", &text(&stripped), &text(&built.join(program))])?;
         steps::make_executable(&stripped)?;
+        steps::run(&text(&stripped), &["man", &text(&stage.join("share/man/man1"))])?;
         for (shell, place) in COMPLETIONS {
             let script = steps::output(&text(&stripped), &["completion", shell])?;
             write(&stage.join(place.replace("{}", program)), &(script + "\n"))?;
@@ -53,6 +54,9 @@ pub(crate) fn package(built: &Path) -> Result<PathBuf, String> {
         "tar",
         &[&owner[..], &["-C", &text(&dist), "-czf", &text(&archive), &name]].concat(),
     )?;
+    if deb::can_build() {
+        write_checksum(&deb::build(&stage, &dist)?)?;
+    }
     let _ = std::fs::remove_dir_all(&stage);
     write_checksum(&archive)?;
     if image::has_debian_packages() {

@@ -1,6 +1,7 @@
-//! Installs the programs in both documented ways and runs the main job with them outside the checkout.
+//! Installs the programs in every documented way and runs the main job with them outside the checkout.
 
 use crate::bench::measure::number;
+use crate::release::deb_test;
 use crate::release::dist::{self, PROGRAMS, text};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done, top};
@@ -22,6 +23,10 @@ fn install_and_run(home: &Path) -> Done {
     std::fs::create_dir_all(&unpacked).map_err(|error| format!("{}: {error}", text(home)))?;
     let archive = text(&dist::run()?);
     steps::run("tar", &["-xzf", &archive, "--strip-components=1", "-C", &text(&unpacked)])?;
+    for program in PROGRAMS {
+        steps::read(&unpacked.join(format!("share/man/man1/{program}.1")))?;
+    }
+    deb_test::test_built(Path::new(&archive), &unpacked.join("bin"), "")?;
     let commit = steps::output("git", &["rev-parse", "HEAD"])?;
     let url = format!("file://{}", text(&top()));
     // The same target directory lets cargo reuse the third-party crates of the archive's build.
