@@ -3,7 +3,7 @@
 {{- define "weir.secretProvider" -}}
 config.providers=secret
 config.providers.secret.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
-config.providers.secret.param.allowed.paths=/etc/weir/sasl,/etc/weir/tls
+config.providers.secret.param.allowed.paths=/etc/weir/sasl
 {{- end -}}
 
 {{/* The placeholder for the password of the user that is the argument. */}}
@@ -17,19 +17,17 @@ controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:{{ $protocol }},INTERNAL:{{ $protocol }},CONTROLLER:{{ $protocol }}
 weir.tail.shared=/var/lib/kafka/tail
-{{- if ne $protocol "PLAINTEXT" }}
-{{ include "weir.secretProvider" . }}
-{{- end }}
 {{- if .Values.tls.existingSecret }}
 ssl.truststore.location=/etc/weir/tls/ca.crt
-ssl.keystore.key=${secret:/etc/weir/tls:tls.key}
-ssl.keystore.certificate.chain=${secret:/etc/weir/tls:tls.crt}
+ssl.keystore.location=/etc/weir/tls/tls.key
+ssl.certificate.location=/etc/weir/tls/tls.crt
 {{- if not .Values.sasl.existingSecret }}
 listener.name.internal.ssl.client.auth=required
 listener.name.controller.ssl.client.auth=required
 {{- end }}
 {{- end }}
 {{- if .Values.sasl.existingSecret }}
+{{ include "weir.secretProvider" . }}
 sasl.enabled.mechanisms=SCRAM-SHA-512
 sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
 sasl.mechanism.controller.protocol=SCRAM-SHA-512

@@ -44,6 +44,7 @@ class Release:
         self.serial, self.network = itertools.count(), Network()
         # What DNS returns for an ordinal instead of its pod's address. None is an unknown name.
         self.cached = {}
+        self.secret_volumes = {}
         self.upgrade(values)
 
     def __enter__(self):
@@ -86,25 +87,37 @@ class Release:
         (path / "lost+found").mkdir(0o700, exist_ok=True)
         return path
 
-    def project(self, files, mode):
-        """As in Kubernetes, each key is a link that leads through the link `..data`."""
-        path = self.directory(self.top / f"volume-{next(self.serial)}", 0o2755)
-        content = self.directory(path / "..content", 0o2755)
-        (path / "..data").symlink_to(content.name)
+    def project(self, files, mode, path=None):
+        """As in Kubernetes, each key is a link through `..data`, which an update replaces."""
+        path = path or self.directory(self.top / f"volume-{next(self.serial)}", 0o2755)
+        content = self.directory(path / f"..{next(self.serial)}", 0o2755)
         for name, text in files.items():
             (content / name).write_text(text)
             (content / name).chmod(mode)
-            (path / name).symlink_to(f"..data/{name}")
+            if not (path / name).is_symlink():
+                (path / name).symlink_to(f"..data/{name}")
+        (path / "..next").symlink_to(content.name)
+        (path / "..next").rename(path / "..data")
         return path
+
+    def project_secret(self, source, path=None):
+        data = self.secrets[source["secretName"]]
+        files = {item["path"]: data[item["key"]] for item in source["items"]}
+        path = self.project(files, source["defaultMode"], path)
+        self.secret_volumes[path] = source
+        return path
+
+    def update_secret(self, name, data):
+        self.secrets[name] = data
+        for path, source in self.secret_volumes.items():
+            self.project_secret(source, path)
 
     def volume(self, name, ordinal):
         if name == self.set["volumeClaimTemplates"][0]["metadata"]["name"]:
             return self.claim(ordinal)
         (volume,) = (volume for volume in self.spec["volumes"] if volume["name"] == name)
-        if secret := volume.get("secret"):
-            data = self.secrets[secret["secretName"]]
-            files = {item["path"]: data[item["key"]] for item in secret["items"]}
-            return self.project(files, secret["defaultMode"])
+        if "secret" in volume:
+            return self.project_secret(volume["secret"])
         if "configMap" in volume:
             assert volume["configMap"]["name"] == self.objects["ConfigMap"]["metadata"]["name"]
             return self.project(self.objects["ConfigMap"]["data"], 0o644)

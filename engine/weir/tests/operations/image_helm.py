@@ -15,6 +15,7 @@ RULES = TOP / "deploy/prometheus/weir-alerts.yml"
 TLS, SASL = {"tls": {"existingSecret": "certs"}}, {"sasl": {"existingSecret": "users"}}
 SECURE = TLS | {"sasl": {"existingSecret": "users", "plainUsers": ["app"]}}
 MONITORED = {"podMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}
+CERTIFIED_NAMES = [f"*.weir-headless.{DOMAIN}", f"weir.{DOMAIN}"]
 NODE_PORTS = [9093, 9094]
 PASSWORDS = {
     "node-password": "n0de, with]=${x:y};",
@@ -302,8 +303,7 @@ def pods_rejoin_after_stale_names(image, site):
 
 
 def secrets_of(site):
-    names = [f"*.weir-headless.{DOMAIN}", f"weir.{DOMAIN}"]
-    return {"certs": tls_secret(site.top / "tls", names), "users": PASSWORDS}
+    return {"certs": tls_secret(site.top / "tls", CERTIFIED_NAMES), "users": PASSWORDS}
 
 
 def assert_secrets_stay_in_their_files(release):
@@ -342,7 +342,7 @@ def three_pods_with_tls_and_sasl(image, site):
         assert_secrets_stay_in_their_files(release)
 
 
-def with_only_tls_the_nodes_authenticate_by_certificate(image, site):
+def with_only_tls_nodes_use_certificates_and_reload_them(image, site):
     with Release(image, site, TLS, secrets_of(site)) as release:
         for ordinal in range(3):
             release.create(ordinal)
@@ -351,6 +351,17 @@ def with_only_tls_the_nodes_authenticate_by_certificate(image, site):
         pass_a_record(release, "first", client=client)
         for port in NODE_PORTS:
             assert_rejected(release, port, client, "certificate required")
+
+        # A client that trusts only the new CA can connect once the nodes have reloaded the Secret.
+        release.update_secret("certs", tls_secret(site.top / "renewed", CERTIFIED_NAMES))
+        client["ssl.ca.location"] = site.top / "renewed/ca.crt"
+        for server in [f"{release.host(ordinal)}:9092" for ordinal in release.pods]:
+            listing = functools.partial(release.kcat, "-L", client=client, server=server)
+            until(f"{server} has the new certificate", lambda run=listing: run().returncode == 0)
+        release.delete(1)
+        release.create(1)
+        assert_one_cluster(release)
+        pass_a_record(release, "second", ["first"], client)
 
 
 def brokers_are_added_and_drained(image, site):
@@ -434,7 +445,7 @@ SCENARIOS = {"the_rules_are_the_shipped_rules": the_rules_are_the_shipped_rules}
         pods_start_before_any_name_resolves_and_change_address,
         three_pods_form_one_cluster_in_any_order,
         pods_rejoin_after_stale_names,
-        with_only_tls_the_nodes_authenticate_by_certificate,
+        with_only_tls_nodes_use_certificates_and_reload_them,
         brokers_are_added_and_drained,
         one_pod_obeys_settings_and_keeps_its_tail,
         a_pod_refuses_a_wrong_volume_or_password,
