@@ -71,7 +71,7 @@ create_directories() {
     chmod 1777 "$root"/{,var/}tmp
     # Start commands name these files. An empty one leaves the image's defaults in place.
     touch "$root"/etc/kafka/{kafka,server}.properties \
-        "$root"/opt/{kafka/config,kafka/config/kraft,bitnami/kafka/config}/server.properties
+        "$root"/opt/kafka/config/{,kraft/}server.properties
     printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/home/appuser:/bin/bash \
         >"$root/etc/passwd"
     printf '%s\n' root:x:0: appuser:x:1000: >"$root/etc/group"

@@ -194,7 +194,7 @@ fn run_script(
     build_profile: impl Fn() -> Result<&'static str, String>,
 ) -> Done {
     let python = match steps::output("id", &["-u"])? == "0" && has_debian_packages() {
-        true => install_python("python-image", &["PyYAML"]),
+        true => install_python("python-containers", &["PyYAML", "confluent-kafka"]),
         false => Err("containers need root, and the image needs Debian's packages".to_owned()),
     };
     let Ok(python) = python.inspect_err(|why| println!("    skipped: {script}: {why}")) else {

@@ -4,7 +4,9 @@ They follow Java 2.0.5, Go 0.40.0, Python 4.15.0 and Node 12.2.0. Each module st
 waits for a script, copies the script in once it knows the published port, and waits for a signal.
 """
 
+import json
 import subprocess
+import sys
 from functools import partial
 
 from container import Container, Network
@@ -24,6 +26,20 @@ START_ZOOKEEPER = [
     "printf 'clientPort=2181\\ndataDir=/var/lib/zookeeper/data\\n' > zookeeper.properties",
     "zookeeper-server-start zookeeper.properties &",
 ]
+
+# Weir rejects the SCRAM of librdkafka before 2.6.1, which Debian's kcat uses.
+PRODUCER = """
+import json, os, sys
+from confluent_kafka import Producer
+
+def finish(error, *_):
+    print(error.name() if error else "delivered", flush=True)
+    os._exit(0)
+
+producer = Producer(json.load(sys.stdin) | {"error_cb": finish})
+producer.produce("orders", b"first", on_delivery=finish)
+producer.flush()
+"""
 
 
 def variables(listeners, kraft, **more):
@@ -204,20 +220,25 @@ def node_js_with_sasl(image, site):
         f"{STEPS}/run",
     ]
 
-    def client(password):
-        settings = ["security.protocol=SASL_SSL", f"ssl.ca.location={certificate}"]
-        settings += ["sasl.mechanism=SCRAM-SHA-512", "sasl.username=app"]
-        return [word for text in [*settings, f"sasl.password={password}"] for word in ["-X", text]]
+    def produce(password):
+        settings = {
+            "bootstrap.servers": f"localhost:{SECURE_PORT}",
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": str(certificate),
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": "app",
+            "sasl.password": password,
+        }
+        return output(network.run([sys.executable, "-c", PRODUCER], json.dumps(settings)))
 
     with Network() as network:
         node = create(image, network, env, script, "", {PORT: 9093, SECURE_PORT: 9096})
         node.copy_in(store, keystore)
         start(node, script, 0o777, lines)
         wait_as_node_does(node, [9093, 9096])
-        server = f"localhost:{SECURE_PORT}"
-        passes_a_record(network, *client("app-secret"), server=server)
-        denied = network.run(["kcat", "-b", server, *client("wrong"), "-L"])
-        assert denied.returncode != 0 and "authentication" in denied.stderr.lower(), denied.stderr
+        assert produce("wrong") == "_AUTHENTICATION\n"
+        assert produce("app-secret") == "delivered\n"
+        assert consume(network, server=SERVER) == ["first"]
         assert "app-secret" not in node.logs() and "store-secret" not in node.logs()
 
 
