@@ -78,6 +78,11 @@ def check_serves(project, expected):
     topics = {one["topic"]: len(one["partitions"]) for one in metadata(project, first)["topics"]}
     assert expected.get("topics", {}).items() <= topics.items(), topics
     for number, client in enumerate(expected["clients"]):
+        # The runner's host resolves the names of containers, which a real host does not.
+        advertised = [broker["name"] for broker in metadata(project, client)["brokers"]]
+        host = client["bootstrap.servers"].split(":")[0]
+        if host in ("localhost", "127.0.0.1"):
+            assert {address.split(":")[0] for address in advertised} == {host}, advertised
         produce(project, client, f"probe-{number}")
         consume(project, client, f"probe-{number}", "first")
     for client in expected.get("rejected", []):
@@ -137,7 +142,7 @@ def single_node(image, site):
 
 
 def check_monitoring(project):
-    """Prometheus and Grafana do not run, so this follows their configuration by hand."""
+    """Prometheus and Grafana do not run, so this checks what their configuration refers to."""
     mounted = {}
     for name in ("prometheus", "grafana"):
         for target, source in map(project.mount, project.document["services"][name]["volumes"]):

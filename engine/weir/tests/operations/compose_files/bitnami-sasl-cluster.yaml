@@ -34,7 +34,24 @@ services:
     image: bitnami/kafka:3.9
     environment: {<<: *settings, KAFKA_CFG_NODE_ID: 2}
 
+  # This job covers SCRAM, because brokers reject the SCRAM exchange of librdkafka before 2.6.1.
+  topics:
+    image: bitnami/kafka:3.9
+    depends_on: [kafka-0, kafka-1, kafka-2]
+    command:
+      - bash
+      - -ec
+      - |
+        cat > /tmp/client.properties <<EOF
+        security.protocol=SASL_PLAINTEXT
+        sasl.mechanism=SCRAM-SHA-512
+        sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="bob" password="bob-secret";
+        EOF
+        kafka-topics.sh --bootstrap-server kafka-0:9095 --command-config /tmp/client.properties \
+          --create --topic audit --partitions 2 --replication-factor 1
+
 x-test:
+  topics: {audit: 2}
   brokers: 3
   clients:
     - &ann
@@ -43,7 +60,7 @@ x-test:
       sasl.mechanism: PLAIN
       sasl.username: ann
       sasl.password: ann-secret
-    - {<<: *ann, sasl.mechanism: SCRAM-SHA-512, sasl.username: bob, sasl.password: bob-secret}
+    - {<<: *ann, sasl.username: bob, sasl.password: bob-secret}
   rejected:
     - {<<: *ann, sasl.password: bob-secret}
     - {<<: *ann, sasl.username: user, sasl.password: bitnami}

@@ -34,7 +34,7 @@ x-test:
       bootstrap.servers: kafka:9092
       security.protocol: SASL_SSL
       ssl.ca.location: ./secrets/ca.crt
-      sasl.mechanism: SCRAM-SHA-256
+      sasl.mechanism: PLAIN
       sasl.username: ann
       sasl.password: ann-secret
   rejected:
