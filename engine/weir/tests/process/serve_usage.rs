@@ -110,3 +110,12 @@ fn sighup_reloads_the_keystore_and_the_broker_keeps_running() {
     let log = broker.stop();
     assert!(log.contains("reloaded=SSL") && log.contains("failed=SSL"), "{log}");
 }
+
+#[test]
+fn the_man_page_describes_the_settings_that_the_short_help_hides() {
+    let dir = temporary();
+    let pages = dir.path().join("man1");
+    assert_eq!(output(&["man", pages.to_str().unwrap()]), (Some(0), String::new()));
+    let page = std::fs::read_to_string(pages.join("weir-serve.1")).unwrap();
+    assert!(page.contains("Password of the keystore file."), "{page}");
+}
