@@ -3,7 +3,7 @@
 use crate::support::steps::{self, Done, works};
 
 /// A shell command that succeeds if the prerequisite is present, and its Debian package.
-const PACKAGES: [(&str, &str); 14] = [
+const PACKAGES: [(&str, &str); 15] = [
     ("command -v mkfs.ext4", "e2fsprogs"),
     ("command -v mkfs.xfs", "xfsprogs"),
     ("command -v mkfs.btrfs", "btrfs-progs"),
@@ -11,6 +11,7 @@ const PACKAGES: [(&str, &str); 14] = [
     ("command -v fsfreeze && command -v prlimit && command -v setpriv", "util-linux"),
     ("command -v chromium", "chromium"),
     ("command -v ip", "iproute2"),
+    ("command -v dpkg-shlibdeps", "dpkg-dev"),
     ("command -v kcat", "kcat"),
     ("command -v kill && env kill -0 $$", "procps"),
     ("command -v openssl", "openssl"),
