@@ -190,16 +190,20 @@ impl<'a> Partitions<'a> {
         }
     }
 
-    /// As `HostedPartition::delete_records`, where it is led; followers hear of it.
+    /// Runs `HostedPartition::delete_records` on the leader, and wakes the followers. Returns the
+    /// deleted offsets, which end at the new log start offset.
     pub(crate) async fn delete_records(
         self,
         id: TopicPartition,
         offset: Option<Offset>,
-    ) -> Result<Offset, ErrorCode> {
+    ) -> Result<std::ops::Range<Offset>, ErrorCode> {
         let on_owner = move |owner: Rc<Shard>| async move {
             let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
             hosted.check_writable()?;
-            hosted.delete_records(offset).await.inspect(|_| hosted.wake_copies(&*owner))
+            let before = hosted.log.log_start();
+            let start = hosted.delete_records(offset).await?;
+            hosted.wake_copies(&*owner);
+            Ok(before..start)
         };
         self.0.call_owner(id, on_owner).await
     }

@@ -167,7 +167,10 @@ fn a_standalone_broker_logs_admin_changes_once() {
     admin.create("t", 1);
     admin.produce("t", -1, &batch(3, 10));
     assert!(node.run("admin", "topic delete-records t -p 0 -o 2"));
-    node.expect(&["Deleted records. partition=t-0 before_offset=2", BY_ADMIN]);
+    assert!(node.run("admin", "topic delete-records t -p 0 -o 2"));
+    assert!(node.run("admin", "topic delete-records t -p 0 -o 3"));
+    node.expect(&["Deleted records. partition=t-0 before_offset=3", BY_ADMIN]);
+    assert_eq!(node.log().matches("Deleted records.").count(), 2);
 
     let group = "g\x1b[2J\nforged".to_owned();
     let mut heartbeat = ShareGroupHeartbeatRequest {

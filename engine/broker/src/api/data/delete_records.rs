@@ -48,7 +48,9 @@ pub(crate) async fn handle(
                 }
                 None => Err(ErrorCode::UnknownTopicOrPartition),
             };
-            if let Ok(start) = deleted {
+            let has_deleted = deleted.as_ref().is_ok_and(|offsets| !offsets.is_empty());
+            let deleted = deleted.map(|offsets| offsets.end);
+            if let (Ok(start), true) = (deleted, has_deleted) {
                 let name = format!("{}-{}", topic.name, asked.partition_index);
                 admin_change(
                     request,
