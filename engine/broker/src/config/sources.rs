@@ -23,6 +23,8 @@ pub struct Sources {
     pub(super) file: Option<String>,
     /// The position of the entry that gives a properties file Kafka's default listener.
     implied_listeners: Option<usize>,
+    /// The positions of the entries from the environment. The file's come before, and flags after.
+    pub(super) of_environment: std::ops::Range<usize>,
     /// The limit of the default number of shards where no CPU quota applies.
     pub(super) default_shards_max: Option<usize>,
 }
@@ -135,6 +137,13 @@ impl Sources {
     /// Adds a value unless the setting was given. `origin` names its source in messages.
     pub(super) fn fill(&mut self, name: &str, value: &str, origin: &str) {
         if !self.names().any(|one| one == name) {
+            self.push(name, value, format!("{origin}: "));
+        }
+    }
+
+    /// Adds a value unless an entry from position `from` on has the setting.
+    pub(super) fn replace_before(&mut self, from: usize, name: &str, value: &str, origin: &str) {
+        if !self.entries[from..].iter().any(|entry| canonical(&entry.name) == name) {
             self.push(name, value, format!("{origin}: "));
         }
     }

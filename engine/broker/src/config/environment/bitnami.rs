@@ -2,10 +2,10 @@
 //!
 //! That image also has default passwords. Weir has none, and refuses to start instead.
 
-use super::Environment;
 use super::listener_view::ListenerView;
 use super::names::ALLOW_PLAINTEXT;
 use super::secret_files::{self, unused};
+use super::{Environment, translate};
 use crate::config::initial_users::INITIAL_USERS;
 use crate::config::roles::{TO_BROKERS, TO_CONTROLLERS};
 use crate::config::sources::Sources;
@@ -59,11 +59,13 @@ pub(super) fn add(
     listeners: &ListenerView,
     sources: &mut Sources,
 ) -> Result<(), String> {
-    for (variable, _) in environment.own.iter().filter(|(_, value)| *value != "none") {
-        if is_of_sasl(variable) && !listeners.any_known(Protocol::has_sasl) {
+    for (variable, _) in
+        environment.own.iter().filter(|(_, value)| !value.eq_ignore_ascii_case("none"))
+    {
+        if is_of_sasl(variable) && !listeners.needs(Protocol::has_sasl) {
             return Err(unused(variable, "SASL_PLAINTEXT or SASL_SSL"));
         }
-        if is_of_tls(variable) && !listeners.any_known(Protocol::has_tls) {
+        if is_of_tls(variable) && !listeners.needs(Protocol::has_tls) {
             return Err(unused(variable, "SSL or SASL_SSL"));
         }
     }
@@ -71,7 +73,7 @@ pub(super) fn add(
         add_client_auth(environment, listeners, sources)?;
         add_keystores(environment, sources)?;
     }
-    if listeners.any_known(Protocol::has_sasl) {
+    if listeners.needs(Protocol::has_sasl) {
         add_sasl(environment, listeners, sources)?;
     }
     Ok(())
@@ -102,12 +104,11 @@ fn add_client_auth(
     listeners: &ListenerView,
     sources: &mut Sources,
 ) -> Result<(), String> {
-    let general = environment.own.get(CLIENT_AUTH).map_or("required", String::as_str);
-    // The setting does not apply to SASL_SSL, and the default needs no warning about that.
-    if environment.own.contains_key(CLIENT_AUTH)
-        || listeners.used(|protocol| protocol == Protocol::Ssl).next().is_some()
-    {
-        sources.fill("ssl.client.auth", general, CLIENT_AUTH);
+    if let Some(value) = environment.own.get(CLIENT_AUTH) {
+        translate(sources, "ssl.client.auth", value, CLIENT_AUTH);
+    } else if listeners.used(|protocol| protocol == Protocol::Ssl).next().is_some() {
+        // The setting does not apply to SASL_SSL, where the default would only cause a warning.
+        sources.fill("ssl.client.auth", "required", ORIGIN);
     }
     for (variable, value) in &environment.own {
         let Some(listener) = client_auth_listener(variable) else { continue };
@@ -115,7 +116,7 @@ fn add_client_auth(
             return Err(format!("{variable}: there is no listener {listener}; correct the name"));
         }
         let name = format!("{OF_LISTENER}{}.ssl.client.auth", listener.to_ascii_lowercase());
-        sources.fill(&name, value, variable);
+        translate(sources, &name, value, variable);
     }
     Ok(())
 }
@@ -128,9 +129,10 @@ fn add_keystores(environment: &Environment, sources: &mut Sources) -> Result<(),
     };
     let find = |name: &str| mounted(environment, &format!("certs/kafka.{name}"));
     let keystore = find(&format!("keystore.{extension}"));
-    let truststore = environment.own.get(TRUSTSTORE).map(PathBuf::from);
-    if let Some(path) = truststore.or_else(|| find(&format!("truststore.{extension}"))) {
-        sources.fill("ssl.truststore.location", &path.display().to_string(), TRUSTSTORE);
+    if let Some(path) = environment.own.get(TRUSTSTORE) {
+        translate(sources, "ssl.truststore.location", path, TRUSTSTORE);
+    } else if let Some(path) = find(&format!("truststore.{extension}")) {
+        sources.fill("ssl.truststore.location", &path.display().to_string(), ORIGIN);
     }
     let has_keystore = sources.names().any(|name| name.contains("ssl.keystore."));
     let mut passwords = &["ssl.key.password"][..];
@@ -160,7 +162,7 @@ fn add_keystores(environment: &Environment, sources: &mut Sources) -> Result<(),
         }
     }
     if let Some(password) = environment.own.get(PASSWORD) {
-        passwords.iter().for_each(|name| sources.fill(name, password, PASSWORD));
+        passwords.iter().for_each(|name| translate(sources, name, password, PASSWORD));
     }
     Ok(())
 }
@@ -225,7 +227,7 @@ fn add_sasl(
         for mechanism in mechanisms.iter().filter(|_| !has_file) {
             if let Some(entry) = jaas_entry(mechanism, own, others) {
                 let name = format!("{scope}{}.sasl.jaas.config", mechanism.to_ascii_lowercase());
-                sources.fill(&name, &entry, account.0);
+                translate(sources, &name, &entry, account.0);
             }
         }
     }

@@ -12,6 +12,7 @@ pub(super) struct ListenerView {
     /// The listeners that this node binds, and the controller listeners.
     used: Vec<String>,
     controllers: Vec<String>,
+    is_controller_only: bool,
 }
 
 impl ListenerView {
@@ -38,16 +39,19 @@ impl ListenerView {
             let (name, protocol) = pair.split_once(':')?;
             Some((name.trim().to_owned(), Protocol::named(protocol.trim())?))
         }));
-        Self { protocols, used, controllers }
+        let is_controller_only = list("process.roles") == ["CONTROLLER"];
+        Self { protocols, used, controllers, is_controller_only }
     }
 
     pub(super) fn known(&self) -> impl Iterator<Item = &str> {
         self.protocols.keys().map(String::as_str)
     }
 
-    /// Whether any node of the cluster can have a listener with such a protocol.
-    pub(super) fn any_known(&self, has: fn(Protocol) -> bool) -> bool {
-        self.protocols.values().copied().any(has)
+    /// Whether settings for such a protocol have a purpose. A controller-only node often shares its
+    /// variables with the brokers, so their listeners count for it.
+    pub(super) fn needs(&self, has: fn(Protocol) -> bool) -> bool {
+        self.used(has).next().is_some()
+            || (self.is_controller_only && self.protocols.values().copied().any(has))
     }
 
     /// The listeners with such a protocol that this node binds or connects to.

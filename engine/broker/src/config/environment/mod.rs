@@ -1,8 +1,8 @@
 //! Reads settings from the environment variables of Kafka's container images.
 //!
 //! `Environment::add_settings` adds the variables that name a setting. The other variables, such as
-//! the names of secret files, only fill in settings that nothing else has set, so
-//! `Environment::add_defaults` runs after the flags are known. No error quotes a value.
+//! the names of secret files, depend on the listeners, so `Environment::add_defaults`
+//! translates them after the flags are known. No error quotes a value.
 
 mod bitnami;
 mod image;
@@ -47,34 +47,41 @@ impl Environment {
         let mut found = Self { settings, own, is_bitnami: false, root: "/".into() };
         for (name, value) in variables {
             let name = name.to_string_lossy();
-            if names::is_relevant(&name) {
-                let value = value.into_string();
-                found.add(&name, value.map_err(|_| format!("{name}: the value must be UTF-8"))?)?;
+            if !names::is_relevant(&name) {
+                continue;
             }
+            // In `NAME: VALUE=`, a secret is part of the name.
+            let is_invalid = |one: char| !one.is_ascii_alphanumeric() && !"_.-".contains(one);
+            if let Some((start, _)) = name.split_once(is_invalid) {
+                return Err(format!("{start}... is not a valid variable name; write NAME=VALUE"));
+            }
+            let value = value.into_string();
+            found.add(&name, &value.map_err(|_| format!("{name}: the value must be UTF-8"))?)?;
         }
         Ok(found)
     }
 
-    fn add(&mut self, variable: &str, value: String) -> Result<(), String> {
+    fn add(&mut self, variable: &str, value: &str) -> Result<(), String> {
+        // An environment file from Windows leaves a carriage return on each value.
+        let value = properties::trim(value);
         self.is_bitnami |= variable.starts_with("KAFKA_CFG_")
             || bitnami::is_own(variable)
             || [names::ALLOW_PLAINTEXT, "KAFKA_ENABLE_KRAFT"].contains(&variable);
-        match names::meaning(variable, &value) {
-            Meaning::Nothing => {}
+        let previous = match names::meaning(variable, value) {
+            Meaning::Nothing => None,
             Meaning::Refused(remedy) => return Err(format!("{variable} {remedy}")),
-            Meaning::Own => drop(self.own.insert(variable.to_owned(), value)),
-            Meaning::Setting(name) => drop(self.settings.insert(variable.into(), (value, name))),
-            Meaning::FileOf(target) => {
-                let content = secret_files::read(variable, Path::new(&value))?;
-                let is_set = |this: &Self| {
-                    this.own.contains_key(target) || this.settings.contains_key(target)
-                };
-                if !is_set(self) {
-                    self.add(target, content)?;
-                }
+            Meaning::Own => self.own.insert(variable.to_owned(), value.to_owned()),
+            Meaning::Setting(name) => {
+                self.settings.insert(variable.into(), (value.into(), name)).map(|(value, _)| value)
             }
+            Meaning::FileOf(target) => {
+                return self.add(target, &secret_files::read(variable, Path::new(value))?);
+            }
+        };
+        match previous.is_some_and(|previous| previous != value) {
+            true => Err(format!("{variable} and {variable}_FILE differ; remove one")),
+            false => Ok(()),
         }
-        Ok(())
     }
 
     /// Adds the settings, which override those that `sources` already has.
@@ -84,6 +91,7 @@ impl Environment {
     pub fn add_settings(&self, sources: &mut Sources) -> Result<(), String> {
         let (of_listeners, general): (Vec<_>, Vec<_>) =
             self.settings.iter().partition(|(_, (_, name))| name.starts_with(OF_LISTENER));
+        let start = sources.entries.len();
         let mut seen: BTreeMap<String, (&str, &str)> = BTreeMap::new();
         for (variable, (value, name)) in general.into_iter().chain(of_listeners) {
             let name = match name.starts_with(OF_LISTENER) {
@@ -98,6 +106,7 @@ impl Environment {
                 _ => sources.push(&name, value, format!("{variable}: ")),
             }
         }
+        sources.of_environment = start..sources.entries.len();
         Ok(())
     }
 
@@ -110,7 +119,7 @@ impl Environment {
         self.check_zookeeper(sources)?;
         if let Some(level) = self.own.get(names::LOG_LEVEL) {
             let level = if level.eq_ignore_ascii_case("OFF") { "error" } else { level };
-            sources.fill("weir.log.level", level, names::LOG_LEVEL);
+            translate(sources, "weir.log.level", level, names::LOG_LEVEL);
         }
         if let Some(advertised) = sources.given("advertised.listeners") {
             let listeners = image::on_all_addresses(advertised);
@@ -156,4 +165,10 @@ impl Environment {
     fn path(&self, absolute: &str) -> PathBuf {
         self.root.join(absolute.trim_start_matches('/'))
     }
+}
+
+/// Adds the translation of a variable. It overrides the file, but neither a variable that names the
+/// setting nor a flag.
+fn translate(sources: &mut Sources, name: &str, value: &str, variable: &str) {
+    sources.replace_before(sources.of_environment.start, name, value, variable);
 }

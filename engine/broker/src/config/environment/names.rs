@@ -59,11 +59,12 @@ pub(super) fn meaning<'v>(variable: &'v str, value: &str) -> Meaning<'v> {
     if is_own(variable) {
         return Meaning::Own;
     }
-    if is_known(&name) || name.starts_with(OF_LISTENER) {
+    let is_of_listener = name.starts_with(OF_LISTENER);
+    if is_known(&name) || (is_of_listener && !variable.ends_with("_FILE")) {
         return Meaning::Setting(name);
     }
     match variable.strip_suffix("_FILE") {
-        Some(target) if is_own(target) || is_known(&setting_name(target)) => {
+        Some(target) if is_of_listener || is_own(target) || is_known(&setting_name(target)) => {
             return Meaning::FileOf(target);
         }
         _ => {}

@@ -40,7 +40,7 @@ pub(super) fn add(
 ) -> Result<(), String> {
     for (variable, setting) in VARIABLES {
         let Some(file) = environment.own.get(variable) else { continue };
-        if !listeners.any_known(Protocol::has_tls) {
+        if !listeners.needs(Protocol::has_tls) {
             return Err(unused(variable, "SSL or SASL_SSL"));
         }
         if listeners.used(Protocol::has_tls).next().is_none() {
@@ -51,8 +51,8 @@ pub(super) fn add(
             true => read(&format!("{variable} (in {DIRECTORY})"), &path)?,
             false => path.display().to_string(),
         };
-        // As in the images, the file takes precedence over the setting.
-        sources.push(setting, &value, format!("{variable}: "));
+        // As in the images, the file takes precedence over a variable with the setting.
+        sources.replace_before(sources.of_environment.end, setting, &value, variable);
     }
     Ok(())
 }

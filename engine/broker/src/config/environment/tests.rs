@@ -7,9 +7,9 @@ use std::path::Path;
 
 const SECRET: &str = "hunter2";
 
-/// `variables` are `NAME=VALUE`, separated by whitespace.
+/// `variables` are `NAME=VALUE`, separated by spaces.
 fn sources_below(root: &Path, variables: &str) -> Result<Sources, String> {
-    let pairs = variables.split_whitespace().map(|one| one.split_once('=').unwrap());
+    let pairs = variables.split_terminator(' ').map(|one| one.split_once('=').unwrap());
     let mut environment = Environment::read(pairs.map(|(n, v)| (n.into(), v.into())))?;
     environment.root = root.to_owned();
     let mut sources = Sources::default();
@@ -103,6 +103,10 @@ fn a_variable_that_cannot_be_obeyed_is_refused_by_name() {
     ] {
         refused(variable, variable.split_once('=').unwrap().0);
     }
+    let mapped = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=SSL:SSL,SASL_SSL:SASL_SSL";
+    refused(&format!("{mapped} KAFKA_CLIENT_PASSWORDS=hunter2"), "no effect");
+    refused(&format!("{mapped} KAFKA_SSL_KEYSTORE_FILENAME=k.jks"), "no effect");
+    refused("KAFKA_SSL_KEY_PASSWORD:hunter2==", "NAME=VALUE");
     refused("KAFKA_NODE_ID=1 KAFKA_CFG_NODE_ID=2", "both set node.id");
     refused("CLUSTER_ID=a KAFKA_CLUSTER_ID=b", "both set weir.cluster.id");
     refused("KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEY_CREDENTIALS=hunter2", "must name a file");
@@ -178,6 +182,12 @@ fn mounted_files_supply_keystores_and_passwords() {
     assert_eq!(all.get("ssl.keystore.password"), Some(SECRET));
     assert_eq!(all.get("ssl.client.auth"), Some("required"));
 
+    let both = format!("{variables} KAFKA_CERTIFICATE_PASSWORD=other");
+    assert!(sources_below(root.path(), &both).map(drop).unwrap_err().contains("_FILE differ"));
+    let of_listener = format!("KAFKA_LISTENER_NAME_PLAINTEXT_SSL_KEY_PASSWORD_FILE={password}");
+    let all = sources_below(root.path(), &of_listener).unwrap();
+    assert_eq!(all.get("listener.name.plaintext.ssl.key.password"), Some(SECRET));
+
     write("docker-entrypoint-initdb.d/acls.sh", "");
     assert!(sources_below(root.path(), "").map(drop).unwrap_err().contains("set-up container"));
 }
@@ -187,4 +197,22 @@ fn data_goes_to_bitnamis_directory_only_if_a_volume_is_there() {
     let of = |point: &str| image::log_directory(&format!("1 0 0:1 / {point} rw - ext4 /dev/a rw"));
     assert_eq!(of("/bitnami"), "/bitnami/kafka/data");
     assert_eq!(of("/bitnami/kafka/config"), "/var/lib/kafka/data");
+}
+
+#[test]
+fn a_translated_variable_ranks_between_the_file_and_the_flags() {
+    let variables = [
+        ("KAFKA_TLS_CLIENT_AUTH", "required\r"),
+        ("KAFKA_SSL_KEYSTORE_FILENAME", "k.jks"),
+        ("KAFKA_LOG_RETENTION_MS", "\r"),
+    ];
+    let environment = Environment::read(variables.into_iter().map(|(n, v)| (n.into(), v.into())));
+    let (environment, mut all) = (environment.unwrap(), Sources::default());
+    all.add_file("a.properties", b"listeners=SSL://:1\nssl.client.auth=none\n").unwrap();
+    environment.add_settings(&mut all).unwrap();
+    all.set("ssl.keystore.location", "flag.jks");
+    environment.add_defaults(&mut all, false).unwrap();
+    assert_eq!(all.get("ssl.client.auth"), Some("required"));
+    assert_eq!(all.get("ssl.keystore.location"), Some("flag.jks"));
+    assert_eq!(all.get("log.retention.ms"), None);
 }
