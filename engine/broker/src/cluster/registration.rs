@@ -153,6 +153,25 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), String> {
     put.map_err(|error| error.to_string())
 }
 
+/// Adopts the controllers' cluster id, unless the settings or the log directories have another.
+fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), String> {
+    if let Some(wanted) = shard.node.config.cluster_id.as_ref().filter(|id| *id != cluster_id) {
+        return Err(format!(
+            "the controllers belong to cluster {cluster_id}, but weir.cluster.id (CLUSTER_ID) is \
+             {wanted}; correct the id or the controller addresses"
+        ));
+    }
+    let own = shard.node.member_of.get_or_init(|| cluster_id.to_owned());
+    if own != cluster_id {
+        return Err(format!(
+            "log.dirs belongs to cluster {own}, but the controllers belong to cluster \
+             {cluster_id}; correct the controller addresses, or give this broker an empty \
+             directory"
+        ));
+    }
+    Ok(())
+}
+
 /// The outer error passes, perhaps; the inner one does not. `taken_since`: each try since then has found the id taken.
 async fn try_to_register(
     shard: &Rc<Shard>,
@@ -162,19 +181,8 @@ async fn try_to_register(
 ) -> Result<Result<i64, String>, String> {
     let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
     let (_, cluster_id) = controllers::find(shard).await?;
-    if let Some(wanted) = node.config.cluster_id.as_ref().filter(|id| **id != cluster_id) {
-        return Ok(Err(format!(
-            "the controllers belong to cluster {cluster_id}, but weir.cluster.id (CLUSTER_ID) is \
-             {wanted}; correct the id or the controller addresses"
-        )));
-    }
-    let own = node.member_of.get_or_init(|| cluster_id.clone());
-    if *own != cluster_id {
-        return Ok(Err(format!(
-            "log.dirs belongs to cluster {own}, but the controllers belong to cluster \
-             {cluster_id}; correct the controller addresses, or give this broker an empty \
-             directory"
-        )));
+    if let Err(why) = check_cluster_id(shard, &cluster_id) {
+        return Ok(Err(why));
     }
     let listener = |served: &crate::shard::node::ServedListener| RegisteredListener {
         name: served.name.clone(),

@@ -2,19 +2,11 @@
 //!
 //! This module knows only the syntax of each form. Its errors never quote a value.
 
-use crate::config::values::{SYNONYMS, canonical};
+use crate::config::values::{Entry, SYNONYMS, canonical};
 use std::path::Path;
 
 /// A `server.properties` without `listeners` listens on every interface, as in Kafka.
 const KAFKA_LISTENERS: &str = "PLAINTEXT://:9092";
-
-/// One setting as it was given.
-pub(super) struct Entry {
-    pub(super) name: String,
-    pub(super) value: String,
-    /// The start of a message about this entry, such as `server.properties:12: `.
-    pub(super) origin: String,
-}
 
 /// The settings of one start. A later entry overrides an earlier one.
 #[derive(Default)]

@@ -2,7 +2,6 @@
 
 use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use crate::config::settings::{INT_MAX, Kind, SETTINGS, Setting};
-use crate::config::sources::Entry;
 use metadata::group_settings;
 use model::text::{REDACTED, redacted};
 use properties::{is_setting_name, resolve_placeholders, trim};
@@ -45,6 +44,14 @@ const BUILT_IN_HANDLERS: [&str; 3] = [
     "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
     "org.apache.kafka.common.security.authenticator.SaslClientCallbackHandler",
 ];
+
+/// One setting as it was given.
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) value: String,
+    /// The start of a message about this entry, such as `server.properties:12: `.
+    pub(super) origin: String,
+}
 
 /// The validated values that were set, by canonical name.
 #[derive(Clone, Default)]

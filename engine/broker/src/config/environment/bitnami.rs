@@ -3,9 +3,8 @@
 //! That image also has default passwords. Weir has none, and refuses to start instead.
 
 use super::listener_view::ListenerView;
-use super::names::ALLOW_PLAINTEXT;
 use super::secret_files::{self, unused};
-use super::{Environment, translate};
+use super::variables::{ALLOW_PLAINTEXT, Environment, translate};
 use crate::config::initial_users::INITIAL_USERS;
 use crate::config::roles::{TO_BROKERS, TO_CONTROLLERS};
 use crate::config::sources::Sources;

@@ -11,8 +11,10 @@ mod names;
 mod secret_files;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 pub use image::mounted_config_file;
+pub use variables::Environment;
 
 use crate::config::sources::Sources;
 use crate::config::standalone::STANDALONE;
@@ -21,21 +23,10 @@ use listener_view::ListenerView;
 use names::Meaning;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use variables::{ALLOW_PLAINTEXT, LOG_LEVEL, translate};
 
 const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
-
-/// The variables that configure a node.
-pub struct Environment {
-    /// The value of each variable that names a setting, and the setting's name.
-    settings: BTreeMap<String, (String, String)>,
-    /// The variables that an image's scripts would translate.
-    own: BTreeMap<String, String>,
-    /// The variables are in the form of Bitnami's image, whose defaults then apply.
-    is_bitnami: bool,
-    /// The directory below which the images' fixed paths are. Only tests change it.
-    root: PathBuf,
-}
 
 impl Environment {
     /// Classifies the variables.
@@ -66,7 +57,7 @@ impl Environment {
         let value = properties::trim(value);
         self.is_bitnami |= variable.starts_with("KAFKA_CFG_")
             || bitnami::is_own(variable)
-            || [names::ALLOW_PLAINTEXT, "KAFKA_ENABLE_KRAFT"].contains(&variable);
+            || [ALLOW_PLAINTEXT, "KAFKA_ENABLE_KRAFT"].contains(&variable);
         let previous = match names::meaning(variable, value) {
             Meaning::Nothing => None,
             Meaning::Refused(remedy) => return Err(format!("{variable} {remedy}")),
@@ -117,9 +108,9 @@ impl Environment {
     /// A variable cannot be obeyed.
     pub fn add_defaults(&self, sources: &mut Sources, is_image: bool) -> Result<(), String> {
         self.check_zookeeper(sources)?;
-        if let Some(level) = self.own.get(names::LOG_LEVEL) {
+        if let Some(level) = self.own.get(LOG_LEVEL) {
             let level = if level.eq_ignore_ascii_case("OFF") { "error" } else { level };
-            translate(sources, "weir.log.level", level, names::LOG_LEVEL);
+            translate(sources, "weir.log.level", level, LOG_LEVEL);
         }
         if let Some(advertised) = sources.given("advertised.listeners") {
             let listeners = image::on_all_addresses(advertised);
@@ -160,15 +151,4 @@ impl Environment {
              for several set KAFKA_PROCESS_ROLES and KAFKA_CONTROLLER_QUORUM_VOTERS"
             .to_owned())
     }
-
-    /// The place of one of the images' absolute paths.
-    fn path(&self, absolute: &str) -> PathBuf {
-        self.root.join(absolute.trim_start_matches('/'))
-    }
-}
-
-/// Adds the translation of a variable. It overrides the file, but neither a variable that names the
-/// setting nor a flag.
-fn translate(sources: &mut Sources, name: &str, value: &str, variable: &str) {
-    sources.replace_before(sources.of_environment.start, name, value, variable);
 }

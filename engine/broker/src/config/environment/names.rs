@@ -1,11 +1,10 @@
 //! Maps the name of an environment variable to its meaning.
 
 use super::listener_view::ListenerView;
+use super::variables::{ALLOW_PLAINTEXT, LOG_LEVEL};
 use super::{bitnami, secret_files};
 use crate::config::values::{OF_LISTENER, is_known};
 
-pub(super) const LOG_LEVEL: &str = "KAFKA_LOG4J_ROOT_LOGLEVEL";
-pub(super) const ALLOW_PLAINTEXT: &str = "ALLOW_PLAINTEXT_LISTENER";
 const CLUSTER_ID: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 /// Variables for the JVM, the images' scripts, Confluent's extensions and ZooKeeper. `KAFKA_OPTS`
 /// is read where a JAAS file is needed. An entry that ends in `_` is a prefix.

@@ -1,8 +1,8 @@
 //! The keystores and password files that Apache's and Confluent's images read from
 //! `/etc/kafka/secrets`.
 
-use super::Environment;
 use super::listener_view::ListenerView;
+use super::variables::Environment;
 use crate::config::sources::Sources;
 use std::path::Path;
 use transport::Protocol;
