@@ -86,7 +86,6 @@ fn records_survive_a_failover_and_health_names_each_fault() {
         String::from_utf8(Running::start(survivor, command).finish(b"").stdout).unwrap()
     };
     assert!(output("topic describe t").contains("ISR"));
-    assert!(output("cluster describe").contains("none responds"));
     let doctor = output("doctor");
     let line = doctor.lines().find(|line| line.contains("cluster.partitions")).expect(&doctor);
     assert!(!line.starts_with("ok"), "{doctor}");

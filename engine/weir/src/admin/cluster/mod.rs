@@ -181,10 +181,7 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     tell("cluster id", json!(id));
     tell("brokers", json!(brokers.iter().filter(|broker| !broker.is_fenced).count()));
     tell("brokers away", json!(brokers.iter().filter(|broker| broker.is_fenced).count()));
-    let limit = probe::limit(cluster.settings());
-    let controllers = client::within(limit, quorum(cluster)).await;
-    let controllers =
-        controllers.unwrap_or_else(|| Err(format!("no controller responded within {limit:?}")));
+    let controllers = quorum(cluster).await;
     if controllers.is_err() {
         tell("active controller", json!(NO_CONTROLLER));
     }
