@@ -55,6 +55,9 @@ pub(super) fn meaning<'v>(variable: &'v str, value: &str) -> Meaning<'v> {
     if value.is_empty() && (!may_be_empty || CLUSTER_ID.contains(&variable)) {
         return Meaning::Nothing;
     }
+    if is_service_link(variable, value) {
+        return Meaning::Nothing;
+    }
     if is_own(variable) {
         return Meaning::Own;
     }
@@ -70,7 +73,7 @@ pub(super) fn meaning<'v>(variable: &'v str, value: &str) -> Meaning<'v> {
     }
     let is_security = |word: &str| SECURITY_WORDS.split(' ').any(|one| one == word);
     match () {
-        () if is_no_setting(variable) || is_service_link(variable, value) => Meaning::Nothing,
+        () if is_no_setting(variable) => Meaning::Nothing,
         () if variable.ends_with("_COMMAND") => Meaning::Refused(
             "is not supported, because the broker runs no commands; export the value in the \
              container's command instead",

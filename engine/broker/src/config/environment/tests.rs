@@ -54,7 +54,7 @@ fn names_follow_the_rules_of_each_image() {
     assert_eq!((config.message_max_bytes, config.metrics_listen), (5000, None));
     assert_eq!(config.data_dirs, [Path::new("/d")]);
     assert_eq!(config.cluster_id.as_deref(), Some("abc"));
-    assert_eq!(config.set["weir.log.level"], "WARN");
+    assert_eq!(config.set["weir.log.level"], "warn");
     assert_eq!(config.set["listener.name.a_b.max.connections"], "4");
     assert_eq!(config.set["listener.name.c-d.max.connections"], "5");
     let bound = config.listeners.iter().map(|one| (one.address.ip().is_unspecified(), &*one.name));
