@@ -95,3 +95,29 @@ fn systemd_is_notified_once_the_broker_serves() {
     let length = socket.recv(&mut message).unwrap();
     assert_eq!(&message[..length], b"READY=1\n");
 }
+
+#[test]
+fn a_broker_and_a_controller_refuse_a_quorum_with_another_cluster_id() {
+    let (dir, address) = (temporary(), format!("127.0.0.1:{}", free_port()));
+    let listeners = format!("listeners=CONTROLLER://{address}");
+    let controller = |id: &str| {
+        let args = ["--process.roles", "controller", "--override", &listeners];
+        with_id(&dir.path().join("controller"), id, &args)
+    };
+    let broker = |id: &str| {
+        let servers = format!("--controller.quorum.bootstrap.servers={address}");
+        let args = ["--process.roles", "broker", "--node.id", "2", &servers];
+        with_id(&dir.path().join("broker"), id, &args)
+    };
+    let running = Logged::start(controller("first"));
+    let Err((code, log)) = Logged::try_start(&mut broker("second")) else {
+        panic!("the broker started")
+    };
+    assert!(code == Some(1) && log.contains("the controllers belong to cluster first"), "{log}");
+    // The refusal has not bound the broker's directory to either cluster.
+    assert_eq!(cluster_id(&Logged::start(broker("first"))), "first");
+    drop(running);
+    let output = controller("second").output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && log.contains("quorum belongs to cluster first"), "{log}");
+}
