@@ -193,7 +193,7 @@ impl InParts for DeleteTopicsRequest {
             }
             (!permits.require(Operation::Delete, Kind::Topic, &called)).then(|| {
                 DeletableTopicResult {
-                    // By its id alone nobody learns what a topic is called.
+                    // An unauthorized request by id must not reveal the topic's name.
                     name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
                     topic_id,
                     error_code: error.code(),

@@ -143,8 +143,8 @@ impl StreamsGroup {
         Ok(true)
     }
 
-    /// Puts a member in, or what it says of itself anew, with the application that it brings. Returns its id, and the reason
-    /// for a rebalance if it causes one. Who is refused changes nothing.
+    /// Adds a member or updates its metadata, together with its topology. Returns the member id,
+    /// and the reason for a rebalance if there is one. A rejected heartbeat changes nothing.
     fn take_in(
         &mut self,
         asked: &StreamsGroupHeartbeatRequest,
