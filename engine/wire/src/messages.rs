@@ -841,6 +841,8 @@ mod tests {
         agrees::<DeleteAclsResponse, theirs::DeleteAclsResponse>(1..=3);
         agrees::<DescribeClientQuotasRequest, theirs::DescribeClientQuotasRequest>(0..=1);
         agrees::<DescribeClientQuotasResponse, theirs::DescribeClientQuotasResponse>(0..=1);
+        agrees::<AlterClientQuotasRequest, theirs::AlterClientQuotasRequest>(0..=1);
+        agrees::<AlterClientQuotasResponse, theirs::AlterClientQuotasResponse>(0..=1);
         agrees::<DescribeUserScramCredentialsRequest, theirs::DescribeUserScramCredentialsRequest>(
             0..=0,
         );

@@ -172,6 +172,44 @@ message! {
 }
 
 message! {
+    /// Sets or removes one quota. The value is the bits of a double, and a removal ignores it.
+    QuotaOp {
+        key: String = String::new(), _,
+        value_bits: i64 = 0, _,
+        remove: bool = false, _,
+    }
+}
+message! {
+    /// The changes to the quotas of one entity.
+    QuotaAlteration {
+        entity: Vec<QuotaEntity> = Vec::new(), _,
+        ops: Vec<QuotaOp> = Vec::new(), _,
+    }
+}
+message! {
+    /// Changes quotas (KIP-546). With `validate_only` the changes are checked but not stored.
+    AlterClientQuotasRequest of AlterClientQuotas {
+        entries: Vec<QuotaAlteration> = Vec::new(), _,
+        validate_only: bool = false, _,
+    }
+}
+message! {
+    /// The result for one entity.
+    AlteredQuota {
+        error_code: i16 = 0, _,
+        error_message: Option<String> = None, _,
+        entity: Vec<QuotaEntity> = Vec::new(), _,
+    }
+}
+message! {
+    /// The result for each entity of the request.
+    AlterClientQuotasResponse of AlterClientQuotas {
+        throttle_time_ms: i32 = 0, _,
+        entries: Vec<AlteredQuota> = Vec::new(), _,
+    }
+}
+
+message! {
     /// A user.
     ScramUser {
         name: String = String::new(), _,
