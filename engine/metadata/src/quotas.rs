@@ -66,7 +66,10 @@ pub struct ClientQuota {
 }
 
 /// The entities whose quotas can apply to a client, from the highest precedence to the lowest.
-pub fn entities_of(user: &str, client_id: &str) -> impl Iterator<Item = Vec<QuotaEntity>> {
+pub fn entities_of<'a>(
+    user: &'a str,
+    client_id: &'a str,
+) -> impl Iterator<Item = Vec<QuotaEntity>> {
     let choices = |name| [Some(Some(name)), Some(None), None].into_iter();
     let pairs = choices(user).flat_map(move |user| choices(client_id).map(move |id| (user, id)));
     pairs.filter(|pair| *pair != (None, None)).map(|(user, client_id)| {
