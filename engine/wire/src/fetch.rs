@@ -321,6 +321,17 @@ pub struct FetchHead<'s> {
     pub told: Option<&'s [bool]>,
 }
 
+/// Appends the body of a response without any topic, which a consumer over its quota gets.
+pub fn put_empty_response(out: &mut Vec<u8>, version: i16, session_id: i32) {
+    out.extend_from_slice(&0i32.to_be_bytes());
+    if version >= 7 {
+        out.extend_from_slice(&ErrorCode::None.code().to_be_bytes());
+        out.extend_from_slice(&session_id.to_be_bytes());
+    }
+    put_count(out, Some(0), version >= 12);
+    put_no_tags(out, version >= 12);
+}
+
 /// Appends the response body. `results` gives one result for each partition in request order;
 /// after the own bytes of each that is told `cut` gets the position in `out` where its records
 /// belong. `aborted` gives each one's aborted transactions by its place in the request.

@@ -18,6 +18,7 @@ pub mod metadata_records;
 pub mod primitives;
 pub mod produce;
 pub mod share_fetch;
+pub mod throttle;
 
 pub use api_key::ApiKey;
 pub use error::WireError;

@@ -284,11 +284,23 @@ pub fn put_topics_request<'t, 'b>(
 pub fn read_response<'a>(
     mut reader: Reader<'a>,
     version: i16,
-    mut visit: impl FnMut(TopicRef<'a>, i32, ErrorCode, i64),
+    visit: impl FnMut(TopicRef<'a>, i32, ErrorCode, i64),
 ) -> Result<i32, WireError> {
+    read_topics(&mut reader, version, visit)?;
+    let throttle_time_ms = reader.i32()?;
+    reader.skip_tags(version >= 9)?;
+    Ok(throttle_time_ms)
+}
+
+/// Reads the part of a response that precedes its throttle time.
+pub(crate) fn read_topics<'a>(
+    reader: &mut Reader<'a>,
+    version: i16,
+    mut visit: impl FnMut(TopicRef<'a>, i32, ErrorCode, i64),
+) -> Result<(), WireError> {
     let flexible = version >= 9;
     for _ in 0..reader.count(flexible)?.unwrap_or(0) {
-        let topic = topic_ref(&mut reader, version)?;
+        let topic = topic_ref(reader, version)?;
         for _ in 0..reader.count(flexible)?.unwrap_or(0) {
             let (index, error, base) = (reader.i32()?, reader.i16()?, reader.i64()?);
             reader.i64()?;
@@ -308,9 +320,7 @@ pub fn read_response<'a>(
         }
         reader.skip_tags(flexible)?;
     }
-    let throttle_time_ms = reader.i32()?;
-    reader.skip_tags(flexible)?;
-    Ok(throttle_time_ms)
+    Ok(())
 }
 
 #[cfg(test)]
