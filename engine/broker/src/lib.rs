@@ -1,8 +1,8 @@
 //! The Kafka broker: connections, API handlers, shards, replication and configuration.
 //!
 //! This crate does the I/O for decisions that lower crates make. A module imports only those before
-//! it in this order: `observe`, `config`, `network`, `fetch`, `partitions`, `shard`, `cluster`,
-//! `replication`, `metadata`, `coordinators`, `share_groups`, `shadow`, `api`, `server`.
+//! it in this order: `observe`, `config`, `quotas`, `network`, `fetch`, `partitions`, `shard`,
+//! `cluster`, `replication`, `metadata`, `coordinators`, `share_groups`, `shadow`, `api`, `server`.
 #![forbid(unsafe_code)]
 
 mod api;
@@ -14,6 +14,7 @@ mod metadata;
 mod network;
 pub mod observe;
 mod partitions;
+mod quotas;
 mod replication;
 pub mod server;
 mod shadow;

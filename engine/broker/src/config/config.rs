@@ -1,7 +1,7 @@
 //! The typed configuration of a node. Settings that depend on each other are validated here.
 
 use crate::config::initial_users::{self, INITIAL_USERS};
-use crate::config::limits::{FetchSettings, ListenerLimits};
+use crate::config::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::config::listeners::{self, ListenerSetting};
 use crate::config::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
 use crate::config::settings::Setting;
@@ -115,6 +115,8 @@ pub struct Config {
     pub per_ip_overrides: BTreeMap<IpAddr, usize>,
     /// The limits of each of `listeners`.
     pub listener_limits: Vec<ListenerLimits>,
+    pub quota_windows: QuotaWindows,
+    pub closes_deleted_users: bool,
     pub fetch: FetchSettings,
     pub deletes_topics: bool,
     pub compacts: bool,
@@ -268,6 +270,8 @@ impl Config {
             connections_per_ip_max: number("max.connections.per.ip") as usize,
             connections_per_s_max: number("max.connection.creation.rate") as usize,
             per_ip_overrides: values.per_ip_overrides()?,
+            quota_windows: values.quota_windows(),
+            closes_deleted_users: values.flag("weir.close.connections.of.deleted.users"),
             fetch: values.fetch_settings(),
             deletes_topics: values.flag("delete.topic.enable"),
             compacts: values.flag("log.cleaner.enable"),

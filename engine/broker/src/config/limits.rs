@@ -1,4 +1,4 @@
-//! The configured limits on connections and fetches.
+//! The configured limits on connections and fetches, and the windows of client quotas.
 
 use crate::config::settings::INT_MAX;
 use crate::config::values::Values;
@@ -34,7 +34,21 @@ pub struct FetchSettings {
     pub replica_wait_ms: Option<i32>,
 }
 
+/// The sample windows over which client quotas are measured.
+#[derive(Clone, Copy, Debug)]
+pub struct QuotaWindows {
+    /// `quota.window.num`.
+    pub count: u64,
+    /// `quota.window.size.seconds`.
+    pub length_ms: u64,
+}
+
 impl Values {
+    pub(super) fn quota_windows(&self) -> QuotaWindows {
+        let length_ms = self.number("quota.window.size.seconds") as u64 * 1000;
+        QuotaWindows { count: self.number("quota.window.num") as u64, length_ms }
+    }
+
     pub(super) fn listener_limits(&self, listener: &str) -> ListenerLimits {
         let own = |name| self.on_listener(listener, name).and_then(|text| text.parse::<i64>().ok());
         let idle = "connections.max.idle.ms";

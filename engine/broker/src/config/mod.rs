@@ -22,7 +22,7 @@ mod values;
 
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
 pub use environment::{Environment, mounted_config_file};
-pub use limits::{FetchSettings, ListenerLimits};
+pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
 pub use observability::{LOG_FORMAT, parse_log_format};
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};

@@ -194,6 +194,9 @@ settings! {
     "Time after which a SASL connection must reauthenticate. 0 disables reauthentication.";
     "connection.failed.authentication.delay.ms" = "100", Int("MS", 0, 10_000),
     "Delay before the broker responds to a failed authentication.";
+    "weir.close.connections.of.deleted.users" = "true", Flag,
+    "Whether the broker closes the connections that authenticated with a SCRAM credential when \
+     that credential is deleted. Kafka leaves them open.";
 
     ["Authorization"]
     "authorizer.class.name" = "", Text("CLASS"),
@@ -521,6 +524,13 @@ settings! {
      two minutes are evicted.";
     "max.request.partition.size.limit" = "2000", Int("N", 1, INT_MAX),
     "The maximum number of partitions in a DescribeTopicPartitions response.";
+
+    ["Quotas"]
+    "quota.window.num" = "11", Int("N", 1, 3600),
+    "Number of windows over which the broker measures byte rates, request time and connection \
+     rates for client quotas. An idle client may use the quota of all windows but one at once.";
+    "quota.window.size.seconds" = "1", Int("SECONDS", 1, 3600),
+    "Length of each of these windows, and the longest throttle time for request time.";
 
     ["Shadow cluster"]
     "weir.shadow.of" = "", Text("HOST:PORT[,...]"),

@@ -222,6 +222,12 @@ impl ShardPart {
         }
     }
 
+    /// The bytes of records that all shards contribute to the response, after `trim`.
+    pub(crate) fn records_bytes(&self) -> usize {
+        let of_others = self.others.iter().flat_map(|other| &other.entries);
+        self.entries.iter().chain(of_others).map(|entry| entry.result.records_bytes).sum()
+    }
+
     /// Puts the aborted transactions beside the records that were pushed last.
     pub(crate) fn tell_aborted(&mut self, producers: &Producers) {
         if producers.none_aborted() {

@@ -239,10 +239,6 @@ impl MetadataListener {
                 );
             }
         }
-        let has_quotas = |image: &MetadataImage| image.secured.quotas.entries().next().is_some();
-        if has_quotas(&image) && !has_quotas(&before) {
-            warning!("The cluster has client quotas, which this broker does not enforce.");
-        }
         see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
         let done = place(&self.shard, &image).await;
         apply_roles(&self.shard, &image).await;

@@ -2,6 +2,7 @@
 
 use crate::network::connection_limits::ConnectionPermit;
 use crate::network::slots::Slot;
+use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -34,11 +35,20 @@ pub(crate) struct ClientConnection {
     pub(crate) number: Option<usize>,
     /// The fetch session that its first unread request continues, or 0.
     pub(crate) fetch_session: i32,
+    /// The end of its throttle time.
+    pub(crate) muted_until: Option<Nanos>,
 }
 
 impl ClientConnection {
     pub(crate) fn new(listener: u16, login: Login) -> Self {
-        Self { listener, login, unread: Vec::new(), number: None, fetch_session: 0 }
+        Self {
+            listener,
+            login,
+            unread: Vec::new(),
+            number: None,
+            fetch_session: 0,
+            muted_until: None,
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::observe::audit::address_of;
 use crate::observe::security_counts::SecurityCounts;
+use crate::quotas::client::ClientQuotas;
 use auth::authorizer::StandardAuthorizer;
 use auth::{ANONYMOUS, Identity};
 use runtime::buffer::SharedBytes;
@@ -23,6 +24,8 @@ pub(crate) struct Request {
     pub(crate) listener: u16,
     /// A fetch may wait for records as long as it asks to: there is memory for that.
     pub(crate) may_wait: bool,
+    /// `None` if no quota applies to the client.
+    pub(crate) quotas: Option<Arc<ClientQuotas>>,
 }
 
 /// Whom rules and controllers know as the sender of a request.

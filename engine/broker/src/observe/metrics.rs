@@ -251,6 +251,29 @@ pub const METRICS: &[Metric] = &[
         "Records by which a shadow lags its source cluster. A partition that is not being \
          replicated counts as at least 1.",
     ),
+    // Quotas.
+    counter(
+        "weir_quota_throttled_total",
+        "quota",
+        "Requests that got a throttle time, or connections that were rejected, by quota.",
+    ),
+    counter("weir_quota_throttle_seconds_total", "quota", "Sum of the throttle times, by quota."),
+    gauge(
+        "weir_quota_clients",
+        "",
+        "Allowances that the broker tracks: one for each quota and the clients that share it.",
+    ),
+    counter(
+        "weir_client_throttle_seconds_total",
+        "quota,user,client_id,ip",
+        "Sum of the throttle times of one allowance, for the 100 most throttled. A label is empty \
+         if the quota does not distinguish clients by it.",
+    ),
+    gauge(
+        "weir_client_quota_usage_ratio",
+        "quota,user,client_id,ip",
+        "Measured rate of the same allowances, divided by their quota.",
+    ),
     // Disks, shards and the process.
     gauge(
         "weir_directory_offline",

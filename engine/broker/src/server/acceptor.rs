@@ -6,6 +6,7 @@ use crate::network::handoff::{ClientConnection, Moving, Places};
 use crate::network::memory::HeldResponse;
 use crate::network::slots::Slot;
 use crate::observe::logging::{warning, warning_of};
+use crate::server::revocation::Access;
 use crate::server::{connection, logins};
 use crate::shard::shard::{Message, Shard};
 use runtime::socket::{Listener, Socket};
@@ -24,6 +25,8 @@ pub(crate) struct Acceptor {
     peers: RefCell<BTreeMap<u64, Peer>>,
     /// The number of the next connection.
     next: Cell<u64>,
+    /// The number of connections over their address's quota that wait to be closed.
+    delayed: Cell<usize>,
 }
 
 struct Peer {
@@ -34,6 +37,7 @@ struct Peer {
     unread: Cell<(Option<u64>, i32, u64)>,
     /// Its answers other than fetches that are made and not sent.
     unsent: Rc<HeldResponse>,
+    access: Rc<Access>,
 }
 
 /// Connections that were silent for so long, and up to twice that, give back the memory they receive in.
@@ -43,6 +47,8 @@ const SILENT: Duration = Duration::from_secs(1);
 const TRIM_TURNS: u64 = 10;
 /// Who has not read an answer for so many times `SILENT` is let go when memory for answers is short.
 const UNREAD_TURNS: u64 = 5;
+/// A shard delays the close of at most this many rejected connections, because each takes a file.
+const DELAYED_MAX: usize = 32;
 
 impl Peer {
     /// Whether the same answer has been on its way for long; to be asked once in `SILENT`.
@@ -60,13 +66,19 @@ impl Peer {
 
 impl Acceptor {
     pub(crate) fn new(listeners: Vec<Listener>) -> Rc<Self> {
-        Rc::new(Self { listeners, peers: RefCell::default(), next: Cell::default() })
+        Rc::new(Self {
+            listeners,
+            peers: RefCell::default(),
+            next: Cell::default(),
+            delayed: Cell::new(0),
+        })
     }
 
     /// Serves connections until the shard is stopped.
     pub(crate) async fn serve(self: Rc<Self>, shard: &Rc<Shard>) {
         spawn(Rc::clone(&self).rest_silent_for_ever(Rc::clone(shard)));
         spawn(Rc::clone(&self).take_over_for_ever(Rc::clone(shard)));
+        spawn(Rc::clone(&self).close_revoked(Rc::clone(shard)));
         for listener in 0..self.listeners.len() {
             let (shard, acceptor) = (Rc::clone(shard), Rc::clone(&self));
             spawn(async move { accept(&shard, &acceptor, listener).await });
@@ -93,6 +105,7 @@ impl Acceptor {
             socket: Rc::clone(socket),
             receives: Cell::new(0),
             unread: Cell::default(),
+            access: Rc::default(),
         };
         self.peers.borrow_mut().insert(number, peer);
         number
@@ -108,7 +121,9 @@ impl Acceptor {
         places: Places,
     ) {
         let unsent = Rc::clone(&self.peers.borrow()[&number].unsent);
-        let leaves = connection::serve(shard, &stream, visitor, unsent, start_request).await;
+        let access = Rc::clone(&self.peers.borrow()[&number].access);
+        let leaves =
+            connection::serve(shard, &stream, visitor, unsent, &access, start_request).await;
         self.peers.borrow_mut().remove(&number);
         let Some((to, visitor)) = leaves else { return stream.shutdown() };
         let session = shard.fetch_sessions.hand_over(visitor.fetch_session);
@@ -133,6 +148,49 @@ impl Acceptor {
             let (me, shard) = (Rc::clone(&self), Rc::clone(&shard));
             spawn(async move { me.attend(&shard, number, stream, visitor, places).await });
         }
+    }
+
+    /// Closes the connections of deleted users whenever the security metadata changes.
+    async fn close_revoked(self: Rc<Self>, shard: Rc<Shard>) {
+        loop {
+            shard.security_watch.until_changed(shard.security_watch.version()).await;
+            self.peers.borrow().values().for_each(|peer| peer.access.check(&shard, &peer.socket));
+        }
+    }
+
+    /// Applies `connection_creation_rate` (KIP-612). As in Kafka, a connection over the quota is closed
+    /// after its throttle time, which slows a client that reconnects immediately.
+    fn within_quota(
+        self: &Rc<Self>,
+        shard: &Shard,
+        listener: usize,
+        socket: Socket,
+    ) -> Option<Socket> {
+        let applies = shard.security_watch.has_quotas() && !is_only_for_brokers(shard, listener);
+        let peer = applies.then(|| socket.peer_address()).flatten();
+        let Some(ip) = peer.map(|peer| peer.ip().to_canonical()) else { return Some(socket) };
+        let Some(limit) = shard.image().secured.quotas.of_address(ip) else { return Some(socket) };
+        let Err(throttle_ms) = shard.node.quota_meters.admit_connection(ip, limit) else {
+            return Some(socket);
+        };
+        warning_of!(
+            peer,
+            "Rejected a connection over connection_creation_rate.",
+            peer = ip,
+            limit = limit
+        );
+        if self.delayed.get() < DELAYED_MAX
+            && let Some(slot) = shard.node.open_files.connect()
+        {
+            let acceptor = Rc::clone(self);
+            acceptor.delayed.set(acceptor.delayed.get() + 1);
+            spawn(async move {
+                timer::sleep(Duration::from_millis(u64::from(throttle_ms))).await;
+                acceptor.delayed.set(acceptor.delayed.get() - 1);
+                drop((socket, slot));
+            });
+        }
+        None
     }
 
     async fn rest_silent_for_ever(self: Rc<Self>, shard: Rc<Shard>) {
@@ -164,13 +222,18 @@ impl Acceptor {
     }
 }
 
+/// Whether this is the inter-broker listener, and clients have another one.
+fn is_only_for_brokers(shard: &Shard, listener: usize) -> bool {
+    shard.node.config.listeners.len() > 1 && shard.node.is_for_brokers(listener as u16)
+}
+
 /// Waits until there is a place for one more connection; `None` when the shard stops before. Others wait in
 /// the listener's queue meanwhile, as in Kafka.
 async fn until_place(shard: &Shard, listener: usize) -> Option<(Slot, ConnectionPermit)> {
     let (files, config) = (&shard.node.open_files, &shard.node.config);
     let listener_max = config.listener_limits[listener].connections_max;
     // As in Kafka, clients at the limit cannot keep other brokers or the operator out.
-    let is_exempt = config.listeners.len() > 1 && shard.node.is_for_brokers(listener as u16);
+    let is_exempt = is_only_for_brokers(shard, listener);
     let connect = || match is_exempt {
         true => files.connect_exempt().ok_or(files.connection_files),
         false => files.connect().ok_or_else(|| files.connections_max()),
@@ -204,6 +267,7 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
     loop {
         match acceptor.listeners[listener].accept().await {
             Ok(socket) => {
+                let Some(socket) = acceptor.within_quota(shard, listener, socket) else { continue };
                 let address = socket.peer_address();
                 let count = |ip| {
                     let limit = address_limit(&shard.node.config, &shard.image(), ip);

@@ -12,7 +12,9 @@ use crate::network::shared_budget::HeldBytes;
 use crate::observe::logging::warning_of;
 use crate::observe::stages::Stage;
 use crate::server::logins;
+use crate::server::revocation::Access;
 use crate::server::steering::{Steering, fetch_session_of};
+use crate::server::throttling::{Charge, Throttling};
 use crate::shard::response::Outcome;
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
@@ -66,6 +68,7 @@ struct InFlight<F> {
     bytes: usize,
     key: ApiKey,
     request: Option<HeldBytes>,
+    charge: Option<Charge>,
 }
 
 struct Pipeline<F> {
@@ -87,6 +90,7 @@ struct Pipeline<F> {
     is_sending: Cell<bool>,
     /// An answer was sent since it was last asked.
     has_sent: Cell<bool>,
+    throttling: Throttling,
 }
 
 /// Serves a connection until either side ends it, or it is to go on at another shard: then says where. `start` is what begins
@@ -94,11 +98,13 @@ struct Pipeline<F> {
 pub(crate) async fn serve<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
-    ClientConnection { listener, login, unread, number, .. }: ClientConnection,
+    ClientConnection { listener, login, unread, number, muted_until, .. }: ClientConnection,
     unsent: Rc<HeldResponse>,
+    access: &Access,
     start: impl Fn(Rc<Shard>, ApiKey, Request) -> F,
 ) -> Option<(usize, ClientConnection)> {
-    let pipeline = Pipeline::new(shard, unsent);
+    let pipeline = Pipeline::new(shard, unsent, muted_until);
+    access.on_login(shard, &login, stream.socket());
     let mut buffer = ReceiveBuffer::with(&unread, &mut shard.receive_pool.borrow_mut());
     let steering = Steering::new(number, !unread.is_empty());
     drop(unread);
@@ -113,6 +119,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         may_drain_at: Nanos::default(),
         leaves: None,
         login,
+        access,
         peer,
         pipeline: &pipeline,
         start: &start,
@@ -138,18 +145,15 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         })
         .await
     };
-    if let Some(peer) = peer {
-        acquisition::on_closed(shard, peer);
-        shard.replica_sessions.end(peer);
-        shard.lingers.end(peer);
-    }
+    peer.into_iter().for_each(|peer| end_sessions(shard, peer));
     pipeline.until_appended().await;
     // A failed authentication has its own log line.
     let ended = if reading.login.has_failed() { Ok(()) } else { ended };
     let leaves = reading.leaves.map(|(to, frame, fetch_session)| {
         let unread = [&frame, buffer.bytes()].concat();
         let (login, number) = (reading.login, reading.steering.number);
-        (to, ClientConnection { listener, login, unread, number, fetch_session })
+        let muted_until = pipeline.throttling.muted_until();
+        (to, ClientConnection { listener, login, unread, number, fetch_session, muted_until })
     });
     buffer.retire(&mut shard.receive_pool.borrow_mut());
     if let Err(why) = ended {
@@ -159,12 +163,19 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     leaves
 }
 
+fn end_sessions(shard: &Rc<Shard>, peer: SocketAddr) {
+    acquisition::on_closed(shard, peer);
+    shard.replica_sessions.end(peer);
+    shard.lingers.end(peer);
+}
+
 /// The read half of a connection, which authenticates the client and starts its requests.
 struct Reading<'a, F, S> {
     shard: &'a Rc<Shard>,
     listener: u16,
     stream: &'a Stream,
     login: Login,
+    access: &'a Access,
     asker: Option<Arc<RequestPrincipal>>,
     peer: Option<SocketAddr>,
     pipeline: &'a Pipeline<F>,
@@ -217,6 +228,9 @@ where
         let (shard, socket, pipeline) = (self.shard, &**self.stream.socket(), self.pipeline);
         let bytes_max = shard.node.config.request_bytes_max as usize;
         while let Some(total) = self.login.frame_bytes(buffer.bytes(), bytes_max).map_err(said)? {
+            if !self.until_allowed().await {
+                return Ok(None);
+            }
             if buffer.bytes().len() < total {
                 return Ok(Some(total));
             }
@@ -236,7 +250,9 @@ where
                 return Ok(None);
             }
             drop(frame);
-            if !until_room(shard, socket, pipeline, key, self.large.is_some()).await? {
+            // The response that it has waited for may have started a throttle time.
+            let has_room = until_room(shard, socket, pipeline, key, self.large.is_some()).await?;
+            if !has_room || !self.until_allowed().await {
                 return Ok(None);
             }
             let held = match self.large.take() {
@@ -271,15 +287,37 @@ where
             if place.is_some() {
                 timer::next_turn().await;
             }
-            // Kilobytes: made where it stays, not handed on.
-            let mut future = pipeline.take_place();
-            future.as_mut().set(Some((self.start)(Rc::clone(shard), key, request)));
-            begin(pipeline, key, held, to_wait, future).await;
+            self.start_request(key, request, held, to_wait).await;
             drop(place);
             // Whoever sends many requests at once does not keep the shard from others.
             self.slice.rest().await;
         }
         Ok(Some(0))
+    }
+
+    async fn start_request(
+        &self,
+        key: ApiKey,
+        request: Request,
+        held: HeldBytes,
+        to_wait: Option<HeldBytes>,
+    ) {
+        let charge = self.pipeline.throttling.begin(key, &request);
+        // The future has kilobytes, so it is created in its final place.
+        let mut future = self.pipeline.take_place();
+        future.as_mut().set(Some((self.start)(Rc::clone(self.shard), key, request)));
+        let request = Some(held);
+        let in_flight = InFlight { future, outcome: None, bytes: 0, key, request, charge };
+        begin(self.pipeline, in_flight, to_wait).await;
+    }
+
+    /// Waits for the end of the throttle time. Returns false if the connection is to end.
+    async fn until_allowed(&self) -> bool {
+        let throttling = &self.pipeline.throttling;
+        // A large request holds memory that others need, so the request after it waits instead.
+        let waits = self.large.is_none() && throttling.muted_until().is_some();
+        (!waits || throttling.until_unmuted(self.stream.socket(), &self.login).await)
+            && !self.access.is_revoked()
     }
 
     /// Whether a frame is a request as any other. What belongs to a login is answered here, and nothing of its connection goes
@@ -296,6 +334,7 @@ where
             Turn::Passes => return Ok(true),
             Turn::Answered(frame) => {
                 self.asker = asker_of(self.shard, self.listener, &self.login);
+                self.access.on_login(self.shard, &self.login, self.stream.socket());
                 self.pipeline.answer(frame);
             }
             Turn::Refused(frame, why) => {
@@ -328,7 +367,9 @@ where
 
     fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), String> {
         let (key, header, body) = RequestHeader::read(&payload).map_err(said)?;
+        let client_id = header.client_id.unwrap_or_default();
         let request = Request {
+            quotas: self.pipeline.throttling.quotas_of(&self.login, client_id),
             version: header.version,
             correlation_id: header.correlation_id,
             body_at: (payload.len() - body.rest().len()) as u32,
@@ -405,7 +446,8 @@ where
         let is_answering =
             !self.pipeline.waiting.borrow().is_empty() || self.pipeline.unsent_bytes() > 0;
         // What was sent meanwhile counts as well.
-        if self.pipeline.has_sent.replace(false) || is_answering {
+        let is_throttled = self.pipeline.throttling.muted_until().is_some();
+        if self.pipeline.has_sent.replace(false) || is_answering || is_throttled {
             self.silent_since = None;
             return Ok(false);
         }
@@ -524,13 +566,11 @@ fn is_fetch(key: ApiKey) -> bool {
 /// Runs a request up to its first wait, which fixes its order, and queues it.
 async fn begin<F: Future<Output = Outcome>>(
     pipeline: &Pipeline<F>,
-    key: ApiKey,
-    held: HeldBytes,
+    mut in_flight: InFlight<F>,
     to_wait: Option<HeldBytes>,
-    future: Pin<Box<Option<F>>>,
 ) {
+    let key = in_flight.key;
     pipeline.count(key, 1);
-    let mut in_flight = InFlight { future, outcome: None, bytes: 0, key, request: Some(held) };
     poll_fn(|cx| {
         in_flight.poll(pipeline, cx);
         Poll::Ready(())
@@ -572,7 +612,7 @@ impl<F: Future<Output = Outcome>> Pipeline<F> {
 }
 
 impl<F> Pipeline<F> {
-    fn new(shard: &Shard, unsent: Rc<HeldResponse>) -> Self {
+    fn new(shard: &Rc<Shard>, unsent: Rc<HeldResponse>, muted_until: Option<Nanos>) -> Self {
         Self {
             waiting: RefCell::default(),
             spare: RefCell::default(),
@@ -584,6 +624,7 @@ impl<F> Pipeline<F> {
             others: Cell::new(0),
             has_sent: Cell::new(false),
             is_sending: Cell::new(false),
+            throttling: Throttling::new(shard, muted_until),
         }
     }
 
@@ -616,6 +657,7 @@ impl<F> Pipeline<F> {
             bytes,
             key,
             request: None,
+            charge: None,
         });
         self.changed.notify();
     }
@@ -672,8 +714,14 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
     fn poll(&mut self, pipeline: &Pipeline<F>, cx: &mut std::task::Context<'_>) -> bool {
         if self.outcome.is_none()
             && let Some(future) = self.future.as_mut().as_pin_mut()
-            && let Poll::Ready(outcome) = future.poll(cx)
+            && let Poll::Ready(mut outcome) = match &self.charge {
+                Some(charge) => charge.run(|| future.poll(cx)),
+                None => future.poll(cx),
+            }
         {
+            if let Some(charge) = self.charge.take() {
+                pipeline.throttling.end(&charge, &mut outcome);
+            }
             self.future.as_mut().set(None);
             self.request = None;
             self.bytes = outcome.bytes();

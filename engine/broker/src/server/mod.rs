@@ -16,12 +16,14 @@ mod logins;
 mod lost_tail;
 mod monitor;
 mod reload;
+mod revocation;
 mod run;
 mod scaling;
 mod scaling_policy;
 mod sizing;
 mod startup_checks;
 mod steering;
+mod throttling;
 
 pub use host_limits::HostResources;
 pub use host_plan::HostPlan;

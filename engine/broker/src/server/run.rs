@@ -22,6 +22,7 @@ use crate::observe::request_counts::RequestCounts;
 use crate::observe::scaling_counts::ScalingCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
+use crate::quotas::meters::Meters;
 use crate::replication::checkpoint;
 use crate::server::acceptor::Acceptor;
 use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
@@ -620,6 +621,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         told_of_memory: AtomicBool::new(false),
         open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
         peers: ConnectionLimits::new(&config),
+        quota_meters: Meters::new(config.quota_windows),
         unmigrated: OnceLock::new(),
         config,
     };

@@ -5,6 +5,7 @@ use crate::shard::shard::Shard;
 use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
 use metadata::image::MetadataImage;
 use metadata::log_level::LOG_LEVEL;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not count.
@@ -15,6 +16,9 @@ fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
 impl Shard {
     /// Applies the values of `image`, which is about to replace the shard's current image.
     pub(super) fn apply_dynamic_settings(&self, image: &MetadataImage) {
+        if !Arc::ptr_eq(&image.secured, &self.image().secured) {
+            self.security_watch.on_change(&image.secured);
+        }
         let config = &self.node.config;
         let number = |name| valid_value(image, name)?.parse::<u64>().ok();
         self.lingers.set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));

@@ -16,6 +16,7 @@ pub(crate) mod producer_ids;
 mod resources;
 pub(crate) mod response;
 pub(crate) mod routes;
+pub(crate) mod security_watch;
 pub(crate) mod share_sessions;
 pub(crate) mod shared_partition;
 pub(crate) mod verification;

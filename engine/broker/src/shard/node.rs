@@ -19,6 +19,7 @@ use crate::observe::security_counts::SecurityCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::partitions::hosted_partition::Role;
+use crate::quotas::meters::Meters;
 use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use metadata::image::{MetadataImage, OneNode};
@@ -84,6 +85,7 @@ pub(crate) struct Node {
     pub(crate) cluster: ClusterCounts,
     pub(crate) security: Arc<SecurityCounts>,
     pub(crate) throttles: Throttles,
+    pub(crate) quota_meters: Meters,
     pub(crate) scaling: ScalingCounts,
     /// The number of connections that have produced or consumed.
     pub(crate) data_connections: AtomicUsize,

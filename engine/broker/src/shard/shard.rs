@@ -18,6 +18,7 @@ use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, R
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::replicated::Change;
+use crate::quotas::client::{running_client, spawn_for};
 use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
 use crate::shard::moves::{Moves, Stored};
@@ -26,6 +27,7 @@ use crate::shard::placement::Placement;
 use crate::shard::produce_results::{ProduceResults, Results};
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::routes::{Routes, Traffic};
+use crate::shard::security_watch::SecurityWatch;
 use crate::shard::share_sessions::ShareSessions;
 use crate::shard::shared_partition::SharedPartitions;
 use crate::shard::turns::SlowProduces;
@@ -136,6 +138,7 @@ pub(crate) struct Shard {
     pub(crate) ready: Cell<bool>,
     pub(crate) stopped: Cell<bool>,
     image: RefCell<Arc<MetadataImage>>,
+    pub(crate) security_watch: SecurityWatch,
     /// Looked up for every batch: by a hash, which with thousands of partitions costs two misses of the
     /// cache, where a tree costs five.
     hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
@@ -214,6 +217,7 @@ impl Shard {
             ready: Cell::new(false),
             stopped: Cell::new(false),
             image: RefCell::default(),
+            security_watch: SecurityWatch::default(),
             hosted: RefCell::default(),
             hosted_changes: Cell::new(0),
             logs,
@@ -819,17 +823,18 @@ impl Shard {
         to: usize,
         body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
     ) -> T {
-        let (place, from) = (self.calls.open(), self.id());
+        let (place, from, client) = (self.calls.open(), self.id(), running_client());
         let id = place.id();
         let output =
             |output: Box<dyn Any>| *output.downcast().expect("the call returns what it returns");
         if to == from {
             let body = body(Rc::clone(self));
             let back = Rc::clone(self);
-            runtime::spawn(async move {
+            let task = async move {
                 let output = body.await;
                 back.calls.give(id, Box::new(output));
-            });
+            };
+            spawn_for(client, Box::pin(task));
             return output(place.await);
         }
         self.mailbox.until_room().await;
@@ -837,13 +842,14 @@ impl Shard {
             to,
             Message::Call(Box::new(move |there| {
                 let there = Rc::clone(there);
-                runtime::spawn(async move {
+                let task = async move {
                     let output = body(Rc::clone(&there)).await;
                     let answer = Message::Call(Box::new(move |back: &Rc<Self>| {
                         back.calls.give(id, Box::new(output));
                     }));
                     there.mailbox.send(from, answer);
-                });
+                };
+                spawn_for(client, Box::pin(task));
             })),
         );
         output(place.await)

@@ -15,6 +15,7 @@ use crate::fetch::shard_part::{Entry, ShardPart};
 use crate::network::request::Request;
 use crate::observe::stages::Stage;
 use crate::observe::topic_traffic::{Direction, Transfer};
+use crate::quotas::client::{ClientQuotas, Stopwatch, spawn_for};
 use crate::replication::leader_throttle;
 use crate::shard::response::Outcome;
 use crate::shard::routes::Traffic;
@@ -29,7 +30,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::fetch::{AbortedTransaction, FetchHead, FetchRequest, FetchResult, put_response};
+use wire::fetch::{
+    AbortedTransaction, FetchHead, FetchRequest, FetchResult, put_empty_response, put_response,
+};
 use wire::{ApiKey, WireError, header};
 
 const MAX_WAIT_MS: i32 = 5 * 60 * 1000;
@@ -45,6 +48,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
                  inter.broker.listener.name and need the ClusterAction permission";
             return Ok(Outcome::Close(why.to_owned()));
         }
+        request.quotas.iter().for_each(|quotas| quotas.on_replica_fetch());
         shard.replica_sessions.begin(request.peer, &fetch, request.version)
     } else {
         shard.fetch_sessions.begin(&fetch, request.version)
@@ -97,8 +101,8 @@ async fn serve(
     let has_lingered = linger(shard, consumer, came, deadline).await;
     let (open, mut share) = (shard.requests.open(0), shard.take_share());
     let (mut moved, mut woken_at) = (None, if has_lingered { clock::now() } else { came });
-    let bytes_asked = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
-    let bytes_asked = usize::try_from(bytes_asked).unwrap_or(0);
+    let quotas = request.quotas.as_deref().filter(|_| fetch.replica_id < 0);
+    let bytes_asked = response_bytes_max(shard, fetch, quotas);
     let (mut stale, mut placement) = (Stale::ALL, shard.routes.version());
     loop {
         let late = wait_ms == 0 || clock::now() >= deadline;
@@ -138,6 +142,10 @@ async fn serve(
         }
     }
     share.trim(bytes_asked);
+    if quotas.is_some_and(|quotas| !quotas.admit_fetch(share.records_bytes())) {
+        shard.give_back_shares([share]);
+        return Some(throttled(shard, request, part));
+    }
     leader_throttle::count(shard, fetch, &share);
     if let Some(peer) = consumer {
         let tail = || share.tail(fetch.isolation_level == READ_COMMITTED);
@@ -151,6 +159,30 @@ async fn serve(
     shard.node.apis.on_completed(shard.id(), ApiKey::Fetch, woken_at);
     shard.give_back_shares([share]);
     Some(outcome)
+}
+
+fn response_bytes_max(
+    shard: &Shard,
+    fetch: &FetchRequest<'_>,
+    quotas: Option<&ClientQuotas>,
+) -> usize {
+    let bytes = fetch.max_bytes.min(shard.node.config.fetch.response_bytes_max);
+    usize::try_from(bytes)
+        .unwrap_or(0)
+        .min(quotas.map_or(usize::MAX, ClientQuotas::fetch_bytes_max))
+}
+
+/// The response to a consumer over its quota. Its session does not note any partition as reported,
+/// so the next response has everything that this one omits.
+fn throttled(shard: &Shard, request: &Request, part: Part) -> Outcome {
+    let session_id = if let Part::Goes(id) = part { id } else { 0 };
+    let mut pieces = shard.take_pieces();
+    pieces.push(shard.encode_head(|out| {
+        header::begin_response(out, ApiKey::Fetch, request.version, request.correlation_id);
+        put_empty_response(out, request.version, session_id);
+        header::finish_frame(out, 0, 0);
+    }));
+    Outcome::Respond(pieces)
 }
 
 /// Whether it is a consumer's that is ready to wait. Producers wait for what followers read.
@@ -283,6 +315,7 @@ pub(crate) fn read_owned(
     shard.parked_fetches.unpark(token);
     let reading = Reading { token, bytes_max, is_provisional, wait, again: false };
     let (all_cached, is_deferred, min_bytes) = {
+        let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
         let all_cached = read_cached(shard, &image, &fetch, reading, &mut share);
@@ -299,13 +332,14 @@ pub(crate) fn read_owned(
         shard.mailbox.send(to, Message::Fetched { token, share });
         return;
     }
-    let shard = Rc::clone(shard);
-    runtime::spawn(async move {
+    let (shard, client) = (Rc::clone(shard), request.quotas.clone());
+    let task = async move {
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
         read_with_disk(&shard, &image, &fetch, reading, &mut share).await;
         shard.mailbox.send(to, Message::Fetched { token, share });
-    });
+    };
+    spawn_for(client, Box::pin(task));
 }
 
 /// Reads parked fetches again, one after the other, when their partitions move.

@@ -11,6 +11,7 @@ use crate::observe::stages::Stage;
 use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
+use crate::quotas::client::{Stopwatch, spawn_for};
 use crate::shard::response::Outcome;
 use crate::shard::routes::Traffic;
 use crate::shard::shard::{Message, Shard};
@@ -198,6 +199,7 @@ pub(crate) fn append_owned(
     let turn = shard.produces.turn_behind(request.peer);
     let mut from = 0;
     if turn.is_none() {
+        let _stopwatch = Stopwatch::start(request.quotas.as_deref());
         let produce = read_again(&request);
         let (request, image, proofs, others) = (&request, &image, &proofs, Cell::new(0));
         let appending = Appending {
@@ -220,8 +222,8 @@ pub(crate) fn append_owned(
     }
     // It takes long, or comes behind one that does.
     let turn = turn.unwrap_or_else(|| shard.produces.take(request.peer));
-    let shard = Rc::clone(shard);
-    runtime::spawn(async move {
+    let (shard, client) = (Rc::clone(shard), request.quotas.clone());
+    let task = async move {
         turn.come().await;
         let produce = read_again(&request);
         let (shard, request, image, proofs) = (&shard, &request, &image, &proofs);
@@ -238,7 +240,8 @@ pub(crate) fn append_owned(
         };
         appending.in_slices(from).await;
         shard.stages().ended(Stage::Append, began);
-    });
+    };
+    spawn_for(client, Box::pin(task));
 }
 
 fn read_again(request: &Request) -> ProduceRequest<'_> {

@@ -94,7 +94,8 @@ async fn fetch(
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
-    let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0);
+    let by_quota = request.quotas.as_ref().map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());
+    let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0).min(by_quota);
     // Of what was read; from the answer on it is the connection's.
     let held = shard.node.fetch_memory.hold();
     let (mut acknowledged, mut moved) = (Vec::new(), partitions.clone());

@@ -83,6 +83,7 @@ impl BrokerPage {
         request_counts::put_counts(&node.requests, out);
         node.apis.put(out);
         node.security.put(out);
+        node.quota_meters.put(out);
         self.traffic.borrow().put(out);
         self.put_shard_figures(node, out);
         node.cluster.put(out);

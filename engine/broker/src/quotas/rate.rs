@@ -1,0 +1,112 @@
+//! A rate over sample windows, with the same bursts and throttle times as Kafka's quotas.
+
+use crate::config::QuotaWindows;
+use std::collections::VecDeque;
+
+/// The amounts that were recorded from `first_ms` to `last_ms`, within one window length.
+struct Sample {
+    first_ms: u64,
+    last_ms: u64,
+    amount: f64,
+}
+
+/// The recent usage of one entity. Times are those of the monotonic clock, in milliseconds.
+pub(crate) struct SampledRate {
+    windows: QuotaWindows,
+    samples: VecDeque<Sample>,
+    /// The sum of all samples.
+    total: f64,
+}
+
+impl SampledRate {
+    pub(crate) fn new(windows: QuotaWindows) -> Self {
+        Self { windows, samples: VecDeque::new(), total: 0.0 }
+    }
+
+    /// Adds usage.
+    pub(crate) fn record(&mut self, amount: f64, now_ms: u64) {
+        self.expire(now_ms);
+        match self.samples.back_mut() {
+            // Another shard may have recorded a slightly later time.
+            Some(last) if now_ms < last.first_ms + self.windows.length_ms => {
+                (last.last_ms, last.amount) = (last.last_ms.max(now_ms), last.amount + amount);
+            }
+            _ => self.samples.push_back(Sample { first_ms: now_ms, last_ms: now_ms, amount }),
+        }
+        self.total += amount;
+    }
+
+    /// The time after which the rate would be back at `limit` per second, if `more` were added now.
+    pub(crate) fn throttle_ms(&mut self, more: f64, limit: f64, now_ms: u64) -> u32 {
+        self.expire(now_ms);
+        let earned_in_ms = (self.total + more) / limit * 1000.0;
+        let excess_ms = (earned_in_ms - self.span_ms(now_ms) as f64).round();
+        excess_ms.clamp(0.0, f64::from(i32::MAX)) as u32
+    }
+
+    /// The measured usage per second.
+    pub(crate) fn per_second(&mut self, now_ms: u64) -> f64 {
+        self.expire(now_ms);
+        self.total * 1000.0 / self.span_ms(now_ms) as f64
+    }
+
+    /// Whether all usage has expired.
+    pub(crate) fn is_empty(&mut self, now_ms: u64) -> bool {
+        self.expire(now_ms);
+        self.samples.is_empty()
+    }
+
+    fn expire(&mut self, now_ms: u64) {
+        let lifetime_ms = self.windows.count * self.windows.length_ms;
+        while self.samples.front().is_some_and(|first| now_ms >= first.last_ms + lifetime_ms) {
+            self.samples.pop_front();
+            self.total = self.samples.iter().map(|sample| sample.amount).sum();
+        }
+    }
+
+    /// The time that the samples cover. A short history counts as if empty windows preceded it.
+    fn span_ms(&self, now_ms: u64) -> u64 {
+        let QuotaWindows { count, length_ms } = self.windows;
+        let elapsed_ms = self.samples.front().map_or(0, |one| now_ms.saturating_sub(one.first_ms));
+        let missing = (count - 1).saturating_sub(elapsed_ms / length_ms);
+        (elapsed_ms + missing * length_ms).max(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEFAULT: QuotaWindows = QuotaWindows { count: 11, length_ms: 1000 };
+
+    #[test]
+    fn a_new_client_may_use_ten_seconds_of_its_quota_at_once() {
+        let mut rate = SampledRate::new(DEFAULT);
+        rate.record(1000.0, 5000);
+        assert_eq!(rate.throttle_ms(0.0, 100.0, 5000), 0);
+        assert_eq!(rate.throttle_ms(250.0, 100.0, 5000), 2500);
+        assert_eq!(rate.throttle_ms(250.0, 100.0, 5400), 2100);
+        assert_eq!(rate.throttle_ms(f64::MAX, 1e-300, 5400), i32::MAX as u32);
+        assert!(!rate.is_empty(15_999) && rate.is_empty(16_000));
+    }
+
+    #[test]
+    fn a_client_that_waits_for_its_throttle_times_reaches_its_quota() {
+        for (windows, amount) in [
+            (DEFAULT, 10.0),
+            (DEFAULT, 500.0),
+            (QuotaWindows { count: 2, length_ms: 5000 }, 100.0),
+            (QuotaWindows { count: 1, length_ms: 1000 }, 10.0),
+        ] {
+            let (mut rate, mut now_ms, mut sent) = (SampledRate::new(windows), 0, 0.0);
+            while now_ms < 600_000 {
+                rate.record(amount, now_ms);
+                sent += amount;
+                now_ms += 1 + u64::from(rate.throttle_ms(0.0, 1000.0, now_ms));
+                assert!(rate.samples.len() as u64 <= windows.count + 1);
+            }
+            let reached = sent / 600.0;
+            assert!((950.0..1100.0).contains(&reached), "{windows:?}, {amount}: {reached}");
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! The broker enforces client quotas. The windows are an hour long, so elapsed time decides nothing.
+
+use crate::common::logged::{Logged, serve, temporary};
+use crate::common::sharer::{Sharer, set_on_group};
+use crate::common::{Broker, Client, batch, body, fetch_all, free_port};
+use model::{ErrorCode, RecordBatch, TopicRef};
+use std::net::Shutdown;
+use std::time::Duration;
+use wire::fetch::{self, FetchAsk, FetchLimits, FetchPartition, Replica};
+use wire::messages::*;
+use wire::{ApiKey, produce, throttle};
+
+/// With these windows, a quota of 1 per second allows a burst of 36,000.
+const SLOW_WINDOWS: [&str; 4] = ["--weir.shards", "2", "--quota.window.size.seconds", "3600"];
+
+/// Sets a quota, or removes it if there is no value.
+fn set(admin: &mut Client, (kind, name): (&str, Option<&str>), key: &str, value: Option<f64>) {
+    let entity = QuotaEntity { entity_type: kind.to_owned(), entity_name: name.map(str::to_owned) };
+    let value_bits = value.unwrap_or(0.0).to_bits() as i64;
+    let ops = vec![QuotaOp { key: key.to_owned(), value_bits, remove: value.is_none() }];
+    let entries = vec![QuotaAlteration { entity: vec![entity], ops }];
+    let response: AlterClientQuotasResponse =
+        admin.ask(&AlterClientQuotasRequest { entries, validate_only: false }, 1);
+    assert_eq!(response.entries[0].error_code, 0, "{response:?}");
+}
+
+/// Sends a batch of 10 kB under a client id of four characters.
+fn send(client: &mut Client, id: &str, partition: i32, acks: i16) {
+    let mut frame = client.produce_frame("t", acks, &[(partition, &batch(1, 10_000))]);
+    frame[14..18].copy_from_slice(id.as_bytes());
+    client.send(&frame);
+}
+
+/// The throttle time of the next produce response, which must report success.
+fn produced(client: &mut Client) -> i32 {
+    let payload = client.receive().expect("a response");
+    let succeeded = |_, _, error, _| assert_eq!(error, ErrorCode::None);
+    produce::read_response(body(&payload, ApiKey::Produce, 9), 9, succeeded).unwrap()
+}
+
+fn is_throttled(client: &mut Client, id: &str, partition: i32) -> bool {
+    send(client, id, partition, -1);
+    produced(client) > 0
+}
+
+fn is_muted(client: &Client) -> bool {
+    client.stream.set_read_timeout(Some(Duration::from_millis(600))).unwrap();
+    let is_waiting = client.stream.peek(&mut [0]).is_err();
+    client.stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    is_waiting
+}
+
+fn metric(page: &str, series: &str) -> f64 {
+    let value = page.lines().find_map(|line| line.strip_prefix(series));
+    value.unwrap_or_else(|| panic!("no {series} in {page}")).trim().parse().unwrap()
+}
+
+#[test]
+fn connections_on_all_shards_share_a_produce_quota() {
+    let dir = temporary();
+    let options = [&SLOW_WINDOWS[..], &["--weir.shards.active.min", "2"]].concat();
+    let broker = Logged::start(serve(&[], dir.path(), &options));
+    let mut admin = broker.client();
+    admin.create("t", 4);
+    // This connection exists before the quota does.
+    let mut first = broker.client();
+    assert!(!is_throttled(&mut first, "team", 0));
+    set(&mut admin, ("client-id", None), "producer_byte_rate", Some(1.0));
+    let mut others = [1, 2, 3].map(|partition| (broker.client(), partition));
+    assert!(others.iter_mut().all(|(client, at)| !is_throttled(client, "team", *at)));
+    assert!(is_throttled(&mut first, "team", 0), "the fourth batch exceeds the burst");
+    assert!(!is_throttled(&mut broker.client(), "solo", 0), "a default applies to each id");
+
+    send(&mut first, "solo", 0, -1);
+    assert!(is_muted(&first), "a client that ignores its throttle time is not read");
+    assert_eq!(fetch_all(&mut admin, 0, 0).0.len(), 3, "the throttled batch is stored");
+    let page = broker.metrics();
+    assert_eq!(metric(&page, "weir_quota_throttled_total{quota=\"producer_byte_rate\"}"), 1.0);
+    let team = "{quota=\"producer_byte_rate\",user=\"\",client_id=\"team\",ip=\"\"}";
+    assert!(metric(&page, &format!("weir_client_throttle_seconds_total{team}")) > 1000.0);
+    assert!(metric(&page, &format!("weir_client_quota_usage_ratio{team}")) > 1.0);
+
+    // A user's quota takes precedence, and the change ends the throttle time.
+    set(&mut admin, ("user", Some("ANONYMOUS")), "producer_byte_rate", Some(1e9));
+    assert_eq!(produced(&mut first), 0);
+    set(&mut admin, ("user", Some("ANONYMOUS")), "producer_byte_rate", None);
+    assert!(is_throttled(&mut first, "team", 0));
+    send(&mut first, "team", 0, -1);
+    broker.stop();
+}
+
+#[test]
+fn a_pipeline_cannot_outrun_the_quota_and_loses_nothing() {
+    let mut broker = Broker::start(&SLOW_WINDOWS);
+    broker.client().patient().create("t", 1);
+    set(&mut broker.client().patient(), ("user", None), "producer_byte_rate", Some(1.0));
+    broker.kill_and_start_again();
+    let (mut admin, mut producer) = (broker.client().patient(), broker.client());
+    (0..6).for_each(|_| send(&mut producer, "test", 0, 0));
+    producer.stream.shutdown(Shutdown::Write).unwrap();
+    let until_stored = |admin: &mut Client, batches| {
+        let mut counts = (0..600).map(|_| {
+            std::thread::sleep(Duration::from_millis(100));
+            fetch_all(admin, 0, 0).0.len()
+        });
+        assert_eq!(counts.find(|count| *count >= batches), Some(batches));
+    };
+    until_stored(&mut admin, 4);
+    assert!(is_muted(&producer));
+    until_stored(&mut admin, 4);
+    set(&mut admin, ("user", None), "producer_byte_rate", None);
+    until_stored(&mut admin, 6);
+}
+
+/// A consumer with a fetch session.
+struct Consumer {
+    client: Client,
+    session: (i32, i32),
+    offset: i64,
+}
+
+impl Consumer {
+    /// Returns the throttle time, and the number of partitions in the response.
+    fn fetch(&mut self, partition_max_bytes: i32) -> (i32, usize) {
+        let (session_id, session_epoch) = self.session;
+        let session = Replica { id: -1, epoch: -1, session_id, session_epoch, forgotten: &[] };
+        let limits = FetchLimits {
+            max_wait_ms: 0,
+            min_bytes: 0,
+            max_bytes: 8 << 20,
+            partition_max_bytes,
+            read_committed: false,
+        };
+        let ask = FetchAsk { partition: 0, offset: self.offset };
+        let partition = FetchPartition::of_consumer(TopicRef::Name("t"), ask, partition_max_bytes);
+        let frame = self.client.frame(ApiKey::Fetch, 12, |out| {
+            fetch::put_partitions_request(out, 12, limits, Some(session), [partition].into_iter());
+        });
+        self.client.send(&frame);
+        let (payload, mut partitions) = (self.client.receive().expect("a response"), 0);
+        let error = fetch::read_response(body(&payload, ApiKey::Fetch, 12), 12, |fetched| {
+            partitions += 1;
+            let mut rest = fetched.records;
+            while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
+                assert_eq!(batch.base_offset().0, self.offset);
+                (self.offset, rest) = (batch.last_offset().0 + 1, tail);
+            }
+        });
+        assert_eq!(error, Ok(ErrorCode::None));
+        let mut head = body(&payload, ApiKey::Fetch, 12);
+        let (throttle_ms, _, id) = (head.i32().unwrap(), head.i16(), head.i32().unwrap());
+        self.session = (id, if id == 0 { 0 } else { session_epoch + 1 });
+        (throttle_ms, partitions)
+    }
+}
+
+#[test]
+fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
+    let broker = Broker::start(&SLOW_WINDOWS);
+    let mut admin = broker.client().patient();
+    admin.create("t", 1);
+    (0..8).for_each(|_| assert!(!is_throttled(&mut admin, "test", 0)));
+    set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", Some(1.0));
+    let new = || Consumer { client: broker.client().patient(), session: (0, 0), offset: 0 };
+    let mut consumer = new();
+    assert_eq!(consumer.fetch(1 << 20), (0, 1));
+    assert_eq!(consumer.offset, 3, "a response is limited to what the quota can admit");
+    let session_id = consumer.session.0;
+    let (throttle_ms, partitions) = consumer.fetch(1 << 20);
+    assert!(throttle_ms > 0 && partitions == 0 && consumer.session.0 == session_id);
+    let mut second = new();
+    assert!(matches!(second.fetch(1 << 20), (1.., 0)) && second.session.0 == 0);
+
+    // Twice the quota admits four more batches only if the empty responses were not counted.
+    set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", Some(2.0));
+    assert_eq!((consumer.fetch(45_000), consumer.offset), ((0, 1), 7));
+    set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", None);
+    assert_eq!((consumer.fetch(1 << 20), consumer.offset), ((0, 1), 8));
+    assert_eq!(consumer.session.0, session_id);
+}
+
+#[test]
+fn a_batch_above_the_whole_burst_reaches_consumers_and_share_groups() {
+    let broker = Broker::start(&SLOW_WINDOWS);
+    let mut admin = broker.client().patient();
+    admin.create("t", 1);
+    assert_eq!(set_on_group(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert_eq!(admin.produce("t", -1, &batch(1, 50_000)), Some((0, 0)));
+    let mut member = Sharer::join(broker.client().patient(), "g", "m", "t");
+    set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
+    let mut consumer = Consumer { client: broker.client().patient(), session: (0, 0), offset: 0 };
+    assert!(matches!(consumer.fetch(1 << 20), (1.., 1)) && consumer.offset == 1);
+    let response = member.ask(Vec::new());
+    assert!(response.throttle_time_ms > 0, "{}", response.error_code);
+    assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1);
+}
+
+#[test]
+fn request_time_throttles_any_api_for_at_most_one_window() {
+    let broker = Broker::start(&["--weir.shards", "2", "--quota.window.size.seconds", "2"]);
+    let mut admin = broker.client().patient();
+    admin.create("t", 1);
+    set(&mut admin, ("user", None), "request_percentage", Some(1e-9));
+    let ask = |key, version, encode: &dyn Fn(&mut Vec<u8>)| {
+        let mut client = broker.client().patient();
+        let frame = client.frame(key, version, encode);
+        client.send(&frame);
+        throttle::time_ms(&client.receive().unwrap(), key, version)
+    };
+    assert_eq!(ask(ApiKey::Metadata, 9, &|out| MetadataRequest::default().encode(out, 9)), 2000);
+    assert_eq!(ask(ApiKey::Metadata, 1, &|out| MetadataRequest::default().encode(out, 1)), 0);
+    let versions = ApiVersionsRequest::default();
+    assert_eq!(ask(ApiKey::ApiVersions, 2, &|out| versions.encode(out, 2)), 2000);
+    let mut producer = broker.client().patient();
+    let started = std::time::Instant::now();
+    for _ in 0..2 {
+        send(&mut producer, "test", 0, 1);
+        assert_eq!(produced(&mut producer), 2000);
+    }
+    assert!(started.elapsed() >= Duration::from_secs(2), "the connection was not muted");
+}
+
+#[test]
+fn an_address_over_its_connection_rate_is_closed() {
+    let broker = Broker::start(&["--quota.window.num", "3", "--quota.window.size.seconds", "3"]);
+    let mut admin = broker.client().patient();
+    let is_served = || {
+        let mut client = broker.client().patient();
+        let request = ApiVersionsRequest::default();
+        let frame = client.frame(ApiKey::ApiVersions, 0, |out| request.encode(out, 0));
+        let _ = std::io::Write::write_all(&mut client.stream, &frame);
+        client.receive().is_some()
+    };
+    set(&mut admin, ("ip", None), "connection_creation_rate", Some(1.0));
+    let served = (0..1000).take_while(|_| is_served()).count();
+    assert!((6..1000).contains(&served), "{served}");
+    set(&mut admin, ("ip", Some("127.0.0.1")), "connection_creation_rate", Some(1e6));
+    assert!((0..50).all(|_| is_served()));
+}
+
+#[test]
+fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
+    let controller = format!("127.0.0.1:{}", free_port());
+    let servers = format!("--controller.quorum.bootstrap.servers={controller}");
+    let start = |options: &[&str]| {
+        let common = [&servers, "--default.replication.factor=2", "--min.insync.replicas=2"];
+        Broker::start(&[options, &common, &SLOW_WINDOWS].concat())
+    };
+    let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");
+    let first = start(&["--process.roles=broker,controller", "--listeners", &listeners]);
+    let second = start(&["--process.roles=broker", "--node.id=2", "--listeners", "127.0.0.1:0"]);
+    let mut admin = first.client().patient();
+    set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
+    set(&mut admin, ("user", None), "producer_byte_rate", Some(3.0));
+    let assignments =
+        vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2, 1] }];
+    let topic = CreatableTopic { name: "t".to_owned(), assignments, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let mut producer = second.client().patient();
+    let is_created = |_| {
+        std::thread::sleep(Duration::from_millis(100));
+        producer.ask::<_, CreateTopicsResponse>(&request, 7).topics[0].error_code == 0
+    };
+    assert!((0..600).any(is_created));
+    // With acks=all, each response proves that the follower has fetched the batch.
+    let mut is_throttled = || {
+        let records = batch(1, 10_000);
+        let frame = producer.frame(ApiKey::Produce, 9, |out| {
+            let batches = [(0, &records[..])].into_iter();
+            produce::put_request(out, 9, -1, 20_000, TopicRef::Name("t"), batches);
+        });
+        producer.send(&frame);
+        produced(&mut producer) > 0
+    };
+    assert_eq!((0..20).position(|_| is_throttled()), Some(10));
+}
