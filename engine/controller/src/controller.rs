@@ -1,6 +1,7 @@
 //! The state of the active controller, and how its decisions become records.
 
 use crate::events::{Event, Events};
+use crate::mutation_quota::{MutationBuckets, MutationQuota, Requester};
 use crate::state::State;
 use auth::Identity;
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_TOPIC};
@@ -42,6 +43,8 @@ pub struct Defaults {
     pub session_ms: u64,
     /// How often leadership goes back to the first replicas; none: only when somebody asks for it.
     pub balance_every_ms: Option<u64>,
+    /// A client may use the `controller_mutation_rate` of this many seconds at once.
+    pub mutation_burst_s: u64,
 }
 
 impl Defaults {
@@ -55,6 +58,7 @@ impl Defaults {
             on_broker,
             session_ms: 0,
             balance_every_ms: None,
+            mutation_burst_s: 0,
         }
     }
 }
@@ -87,6 +91,7 @@ pub struct Controller {
     end: i64,
     written: Vec<MetadataRecord>,
     pub(crate) events: Events,
+    pub(crate) mutations: MutationQuota,
     balance_at_ms: Option<u64>,
     chance: u64,
     /// Whether this controller belongs to a standalone broker, which has no metadata log.
@@ -111,6 +116,7 @@ impl Controller {
             end,
             written: Vec::new(),
             events: Events::default(),
+            mutations: MutationQuota::default(),
             chance: seed | 1,
             is_standalone: false,
         };
@@ -199,6 +205,18 @@ impl Controller {
     pub fn set_requester(&mut self, client: Option<&Identity>) {
         let fields = |who: &Identity| log_event!("", principal = who.principal, address = who.host);
         self.events.requester = client.map(fields).unwrap_or_default();
+    }
+
+    /// Charges the partitions that further decisions create or delete to this client's
+    /// `controller_mutation_rate`, until the next call. Each request needs its own call.
+    pub fn charge_mutations_to(&mut self, requester: Option<&Requester>, now_ms: u64) {
+        let (quotas, burst_s) = (&self.state.secured.quotas, self.defaults.mutation_burst_s);
+        self.mutations.begin(requester, quotas, burst_s, now_ms);
+    }
+
+    /// Exchanges the token buckets, for a caller that keeps them longer than this controller.
+    pub fn replace_mutation_buckets(&mut self, buckets: MutationBuckets) -> MutationBuckets {
+        std::mem::replace(&mut self.mutations.buckets, buckets)
     }
 
     pub(crate) fn write(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {

@@ -12,8 +12,8 @@ use model::log_event;
 use model::log_event::{list, put_field};
 use model::text::{REDACTED, is_secret_name};
 use wire::metadata_records::{
-    BrokerRegistrationChangeRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord,
-    PartitionRecord,
+    BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, MetadataRecord,
+    PartitionChangeRecord, PartitionRecord,
 };
 
 /// One line for the log.
@@ -79,6 +79,7 @@ impl Events {
                 topic.map(|topic| log_event!("Deleted a topic.", topic = topic.name, id = id))
             }
             R::ConfigRecord(config) => config_change(state, config),
+            R::ClientQuotaRecord(quota) => Some(quota_change(state, quota)),
             R::FeatureLevelRecord(feature) => Some(log_event!(
                 "Changed a feature level.",
                 feature = feature.name,
@@ -211,6 +212,23 @@ fn config_change(state: &State, config: &ConfigRecord) -> Option<String> {
         }
     }
     Some(text)
+}
+
+fn quota_change(state: &State, quota: &ClientQuotaRecord) -> String {
+    let mut text = String::from(if quota.remove { "Deleted a quota." } else { "Changed a quota." });
+    for (entity_type, field) in [("user", "user"), ("client-id", "client_id"), ("ip", "ip")] {
+        if let Some(part) = quota.entity.iter().find(|part| part.entity_type == entity_type) {
+            put_field(&mut text, field, &part.entity_name.as_deref().unwrap_or("<default>"));
+        }
+    }
+    put_field(&mut text, "quota", &quota.key);
+    if !quota.remove {
+        put_field(&mut text, "value", &f64::from_bits(quota.value_bits as u64));
+    }
+    if let Some(previous) = state.secured.quotas.value(&quota.entity, &quota.key) {
+        put_field(&mut text, "previous", &previous);
+    }
+    text
 }
 
 fn security_change(state: &State, record: &MetadataRecord) -> Option<String> {

@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod brokers;
+mod client_quotas;
 mod configs;
 mod controller;
 mod directories;
@@ -13,8 +14,11 @@ mod election;
 mod events;
 mod features;
 mod isr;
+mod mutation_quota;
 mod partition_change;
 mod placement;
+#[cfg(test)]
+mod quota_tests;
 mod reassignments;
 mod registration;
 pub mod requests;
@@ -28,3 +32,4 @@ mod topics;
 
 pub use controller::{Controller, Defaults};
 pub use events::{Event, EventKind};
+pub use mutation_quota::{MutationBuckets, Requester};

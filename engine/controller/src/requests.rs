@@ -192,6 +192,16 @@ requests! {
             });
             AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
         };
+    AlterClientQuotasRequest => AlterClientQuotasResponse,
+        controller.alter_client_quotas(request, rest).await,
+        AlterClientQuotasResponse {
+            entries: request.entries.iter().map(|entry| AlteredQuota {
+                error_code,
+                error_message: error_message.clone(),
+                entity: entry.entity.clone(),
+            }).collect(),
+            ..Default::default()
+        };
     CreateTopicsRequest [topics] => CreateTopicsResponse,
         controller.create_topics(request, rest).await,
         CreateTopicsResponse {

@@ -47,6 +47,7 @@ impl Cluster {
             on_broker: SettingValues::new(),
             session_ms: SESSION_MS,
             balance_every_ms: Some(300_000),
+            mutation_burst_s: 11,
         };
         let mut all = Self(Controller::new(Default::default(), 0, defaults, 0, 7));
         (1..=brokers).for_each(|id| all.start(id, 1, -1));

@@ -53,14 +53,20 @@ impl Controller {
     /// Creates a topic that a standalone broker needs itself, which may be an internal topic.
     ///
     /// # Errors
-    /// The topic is invalid, or it exists.
+    /// The topic is invalid or exists, or the client that caused it has exceeded its quota.
     pub fn create_own_topic(&mut self, topic: &CreatableTopic) -> Result<(), Refusal> {
         // The limit per request does not apply, because num.partitions may exceed it.
         let mut partitions = -i64::from(PARTITIONS_PER_TOPIC_MAX);
         // Contradictory broker defaults must not prevent the internal topics.
         let new = self.check_new(topic, &SettingValues::new(), &mut partitions)?;
+        self.charge_new(&topic.name, &new)?;
         self.make(&topic.name, new);
         Ok(())
+    }
+
+    /// Internal topics are free, because every client of the cluster depends on them.
+    fn charge_new(&mut self, name: &str, new: &New) -> Result<(), Refusal> {
+        if is_internal(name) { Ok(()) } else { self.mutations.charge(new.replicas.len()) }
     }
 
     /// Creates topics.
@@ -86,6 +92,10 @@ impl Controller {
                 }
                 false => self.check_new(topic, &self.on_brokers(), &mut partitions),
             };
+            let checked = checked.and_then(|new| match asked.validate_only {
+                true => Ok(new),
+                false => self.charge_new(&topic.name, &new).map(|()| new),
+            });
             let mut result =
                 CreatableTopicResult { name: topic.name.clone(), ..Default::default() };
             match checked {
@@ -104,7 +114,7 @@ impl Controller {
             }
             topics.push(result);
         }
-        CreateTopicsResponse { topics, ..Default::default() }
+        CreateTopicsResponse { topics, throttle_time_ms: self.mutations.throttle_time_ms() }
     }
 
     fn check_new(
@@ -297,9 +307,9 @@ impl Controller {
                 }
                 Ok((topic_id, name)) => {
                     (result.name, result.topic_id) = (Some(name), topic_id);
-                    let record = RemoveTopicRecord { topic_id };
-                    self.write([MetadataRecord::RemoveTopicRecord(record)]);
-                    Ok(())
+                    let record = MetadataRecord::RemoveTopicRecord(RemoveTopicRecord { topic_id });
+                    let partitions = self.state.topics[&topic_id].partitions.len();
+                    self.mutations.charge(partitions).map(|()| self.write([record]))
                 }
                 Err(refusal) => Err(refusal),
             };
@@ -308,7 +318,7 @@ impl Controller {
             }
             responses.push(result);
         }
-        DeleteTopicsResponse { responses, ..Default::default() }
+        DeleteTopicsResponse { responses, throttle_time_ms: self.mutations.throttle_time_ms() }
     }
 
     /// Gives topics more partitions.
@@ -332,7 +342,7 @@ impl Controller {
             }
             results.push(result);
         }
-        CreatePartitionsResponse { results, ..Default::default() }
+        CreatePartitionsResponse { results, throttle_time_ms: self.mutations.throttle_time_ms() }
     }
 
     fn grow(
@@ -371,6 +381,7 @@ impl Controller {
         };
         *added += i64::from(more);
         if !validate_only {
+            self.mutations.charge(more as usize)?;
             let (topic, partitions) = (&self.state.topics[&id].name, count + more);
             let text = model::log_event!(
                 "Added partitions.",

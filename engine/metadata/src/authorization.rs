@@ -82,6 +82,7 @@ pub fn to_cluster(key: ApiKey) -> Option<Operation> {
         | K::DescribeAcls
         | K::DescribeLogDirs
         | K::DescribeUserScramCredentials => Operation::Describe,
+        K::AlterClientQuotas => Operation::AlterConfigs,
         K::DescribeClientQuotas | K::ListConfigResources => Operation::DescribeConfigs,
         K::WriteTxnMarkers
         | K::InitializeShareGroupState

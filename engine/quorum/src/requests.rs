@@ -1,10 +1,9 @@
 //! Authorizes requests to the active controller, and responds once their records are committed.
 
-use crate::node::Node;
-use auth::Identity;
+use crate::node::{Node, now_ms};
 use auth::acl::{CLUSTER, Kind};
-use controller::Controller;
 use controller::requests::{ControllerRequest, QuorumView, RequestHandler};
+use controller::{Controller, Requester};
 use metadata::authorization::{NO_AUTHORIZER, Permits, to_cluster};
 use model::{ErrorCode, at_once};
 use std::cell::Cell;
@@ -15,7 +14,7 @@ use wire::{ApiKey, WireError};
 /// An encoded request on the controller listener, and the buffer for its response.
 pub(crate) struct Incoming<'a> {
     pub(crate) node: &'a Node,
-    pub(crate) who: &'a Identity,
+    pub(crate) requester: Requester,
     pub(crate) version: i16,
     pub(crate) body: Reader<'a>,
     pub(crate) out: &'a mut Vec<u8>,
@@ -26,7 +25,7 @@ impl RequestHandler for Incoming<'_> {
 
     async fn handle<R: ControllerRequest>(mut self) -> Self::Output {
         let request = R::decode_untrusted(&mut self.body, self.version)?;
-        decide_for(self.node, self.who, request).await.encode(self.out, self.version);
+        decide_for(self.node, &self.requester, request).await.encode(self.out, self.version);
         Ok(())
     }
 }
@@ -51,19 +50,22 @@ pub(crate) async fn decide<R: ControllerRequest>(node: &Node, asked: &R) -> R::R
     decide_as(node, None, asked).await
 }
 
-/// The same, and names the client in the log lines of an admin request.
+/// The same, and names the client of an admin request in the log and charges it for its mutations.
 async fn decide_as<R: ControllerRequest>(
     node: &Node,
-    who: Option<&Identity>,
+    requester: Option<&Requester>,
     asked: &R,
 ) -> R::Response {
     let decide = |controller: &mut Controller| {
         let before = controller.end();
         let voters = node.voters().1.iter().map(|voter| voter.id).collect();
         let quorum = QuorumView { cluster_id: node.cluster_id(), voters };
-        controller.set_requester(who.filter(|_| is_of_clients(R::KEY)));
+        let client = requester.filter(|_| is_of_clients(R::KEY));
+        controller.set_requester(client.map(|client| &client.identity));
+        controller.charge_mutations_to(client, now_ms());
         let answer = at_once(asked.decide(controller, &quorum, &mut async || ()));
         controller.set_requester(None);
+        controller.charge_mutations_to(None, 0);
         // "That is so already" would be said also by one whom the others have replaced. Brokers name their epochs.
         if controller.end() == before && is_of_clients(R::KEY) && !node.peers().is_empty() {
             controller.confirm();
@@ -79,15 +81,16 @@ async fn decide_as<R: ControllerRequest>(
 /// Authorizes the request, and decides its allowed part.
 async fn decide_for<R: ControllerRequest>(
     node: &Node,
-    who: &Identity,
+    requester: &Requester,
     mut asked: R,
 ) -> R::Response {
+    let who = &requester.identity;
     let Some(guard) = &node.settings.guard else {
         // Brokers without an authorizer refuse to serve a cluster that has rules.
         if matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
             return asked.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
         }
-        return decide_as(node, Some(who), &asked).await;
+        return decide_as(node, Some(requester), &asked).await;
     };
     let looked_at = node.decide(|controller| {
         let state = controller.state();
@@ -113,7 +116,7 @@ async fn decide_for<R: ControllerRequest>(
         None => asked.rejected(ErrorCode::NotController, None),
         Some((Err(error), _)) => asked.rejected(error, None),
         Some((Ok(refused), _)) => {
-            let mut answer = decide_as(node, Some(who), &asked).await;
+            let mut answer = decide_as(node, Some(requester), &asked).await;
             if let Some(refused) = refused {
                 R::put_back(&mut answer, refused);
             }

@@ -11,6 +11,7 @@ use crate::voters::key;
 use crate::{describe, disk, opening, peers};
 use auth::acl::{CLUSTER, Kind, Operation};
 use auth::{ANONYMOUS, Identity};
+use controller::Requester;
 use controller::requests::dispatch;
 use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
@@ -69,6 +70,7 @@ const SERVED: &[(ApiKey, i16)] = &[
     (ApiKey::UpdateRaftVoter, 0),
     (ApiKey::CreateAcls, 3),
     (ApiKey::DeleteAcls, 3),
+    (ApiKey::AlterClientQuotas, 1),
     (ApiKey::AlterUserScramCredentials, 0),
     (ApiKey::SaslHandshake, 1),
     (ApiKey::SaslAuthenticate, 2),
@@ -331,7 +333,7 @@ async fn answer(
             let asked: EnvelopeRequest = read(body, version)?;
             envelope(node, &asked).await.encode(&mut out, version);
         }
-        _ => decide_any(node, who, key, version, body, &mut out).await?,
+        _ => decide_any(node, who, key, &header, body, &mut out).await?,
     }
     finish_frame(&mut out, 0, 0);
     Ok(out)
@@ -358,10 +360,11 @@ async fn decide_any(
     node: &Rc<Node>,
     who: &Identity,
     key: ApiKey,
-    version: i16,
+    header: &RequestHeader<'_>,
     body: Reader<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), WireError> {
+    let version = header.version;
     let may = || to_cluster(key).is_none_or(|operation| require(node, who, key, operation));
     let log_change = |sentence: &str, id: i32, error_code: i16| {
         if error_code == 0 {
@@ -405,7 +408,9 @@ async fn decide_any(
         // A heartbeat belongs to its broker's own connection, never to an envelope.
         ApiKey::BrokerHeartbeat => return Err(WireError::UnknownApi(key as i16)),
         _ => {
-            let served = dispatch(key, Incoming { node, who, version, body, out }).await;
+            let client_id = String::from_utf8_lossy(header.client_id.unwrap_or_default());
+            let requester = Requester::new(who.clone(), client_id.into_owned(), key, version);
+            let served = dispatch(key, Incoming { node, requester, version, body, out }).await;
             served.ok_or(WireError::UnknownApi(key as i16))??;
         }
     }
@@ -455,7 +460,7 @@ async fn enclosed(node: &Rc<Node>, who: &Identity, request: &[u8]) -> Result<Vec
     let (key, header, body) = RequestHeader::read_at_controller(request)?;
     let mut out = Vec::new();
     begin_response(&mut out, key, header.version, header.correlation_id);
-    decide_any(node, who, key, header.version, body, &mut out).await?;
+    decide_any(node, who, key, &header, body, &mut out).await?;
     Ok(out.split_off(PREFIX_BYTES))
 }
 

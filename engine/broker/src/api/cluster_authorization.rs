@@ -4,6 +4,7 @@ use crate::api::context::Topics;
 use crate::network::request::Request;
 use crate::shard::response::{Outcome, read};
 use auth::acl::Operation;
+use controller::requests::ControllerRequest;
 use metadata::authorization::to_cluster;
 use wire::messages::*;
 use wire::{ApiKey, WireError};
@@ -70,6 +71,9 @@ pub(crate) fn on_cluster(
             let refused = DeleteAclsFilterResult { error_code, ..Default::default() };
             let filter_results = vec![refused; count];
             topics.respond(to, &DeleteAclsResponse { filter_results, ..Default::default() })
+        }
+        ApiKey::AlterClientQuotas => {
+            topics.respond(to, &read::<AlterClientQuotasRequest>(request)?.rejected(error, None))
         }
         ApiKey::AlterUserScramCredentials => {
             let asked = read::<AlterUserScramCredentialsRequest>(request)?;

@@ -22,6 +22,7 @@ use crate::shard::share_sessions::{Change, Member};
 use crate::shard::verification::Verifications;
 use crate::share_groups::acquisition::{self, Ask, Given};
 use crate::share_groups::maintenance;
+use controller::Requester;
 use controller::requests::ControllerRequest;
 use coordinator::{
     Answer, Client, ClientVersion, EPOCH_LAST, GroupCoordinator, Now, SharePartitionKey,
@@ -75,7 +76,7 @@ impl<'a> Topics<'a> {
     pub(crate) fn versions_of(self, api: &Api) -> Option<(i16, i16)> {
         let own = (api.advertised_min, api.version_max);
         if !forward::goes_on(self.0, api.key) {
-            return (api.key != ApiKey::AlterClientQuotas).then_some(own);
+            return Some(own);
         }
         let speaks = self.0.membership.controller_speaks.borrow();
         let (lowest, highest) = speaks.get(&(api.key as i16))?;
@@ -87,27 +88,38 @@ impl<'a> Topics<'a> {
         &self.0.node.config.set
     }
 
-    /// Creates topics; one result each.
-    pub(crate) async fn create(self, new: Vec<NewTopic>) -> Vec<Result<(), Refusal>> {
-        topics::create(self.0, new).await
+    /// Creates the unknown topics that a Metadata request names; one result each.
+    pub(crate) async fn auto_create(
+        self,
+        new: Vec<NewTopic>,
+        request: &Request,
+    ) -> Vec<Result<(), Refusal>> {
+        topics::create_for(self.0, new, Some(requester(request, ApiKey::Metadata))).await
     }
 
     /// Creates topics on behalf of a client. Returns those that could not be created.
     pub(crate) async fn create_for_client(
         self,
         wanted: Vec<CreatableTopic>,
+        request: &Request,
     ) -> Vec<(String, Refusal)> {
-        topics::create_for_client(self.0, wanted).await
+        let client = requester(request, ApiKey::StreamsGroupHeartbeat);
+        topics::create_for_client(self.0, wanted, client).await
     }
 
     /// Has the controller of this standalone broker decide an authorized request.
     pub(crate) async fn decide<R: ControllerRequest>(
         self,
-        request: R,
-        client: auth::Identity,
+        body: R,
+        request: &Request,
     ) -> R::Response {
-        standalone_controller::decide(self.0, request, Some(client)).await
+        standalone_controller::decide(self.0, body, requester(request, R::KEY)).await
     }
+}
+
+/// The sender of a request, as the controller logs it and charges it for mutations.
+fn requester(request: &Request, key: ApiKey) -> Requester {
+    Requester::new(request.identity(), request.client().id, key, request.version)
 }
 
 /// A handler's access to partitions on any shard. Produce and fetch have faster paths.

@@ -99,6 +99,7 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         | ApiKey::IncrementalAlterConfigs
         | ApiKey::CreateAcls
         | ApiKey::DeleteAcls
+        | ApiKey::AlterClientQuotas
         | ApiKey::AlterUserScramCredentials
         | ApiKey::UnregisterBroker
         | ApiKey::UpdateFeatures => {
@@ -121,9 +122,6 @@ async fn control(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Result<Ou
         ApiKey::DescribeAcls => answer!(security::describe_acls(topics, request, size)),
         ApiKey::DescribeClientQuotas => {
             answer!(configs::describe_client_quotas(topics, request, size))
-        }
-        ApiKey::AlterClientQuotas => {
-            Outcome::Close("only Kafka's controllers support AlterClientQuotas".into())
         }
         ApiKey::DescribeUserScramCredentials => {
             answer!(security::describe_user_scram_credentials(topics, request, size))

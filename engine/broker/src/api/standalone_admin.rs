@@ -28,7 +28,7 @@ impl RequestHandler for Incoming<'_> {
                 .respond(to, &body.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER))));
         }
         let withheld = topics.authorizer(request).withhold(&topics.image(), &mut body);
-        let mut response = topics.decide(body, request.identity()).await;
+        let mut response = topics.decide(body, request).await;
         if let Some(withheld) = withheld {
             R::put_back(&mut response, withheld);
         }

@@ -7,6 +7,7 @@ use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
 use auth::ANONYMOUS;
 use client::Connection;
+use controller::Requester;
 use metadata::changes::{NewTopic, Refusal};
 use model::ErrorCode;
 use model::varint::put_unsigned;
@@ -18,10 +19,12 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use wire::ApiKey;
+use wire::frame::PREFIX_BYTES;
+use wire::header::{begin_request, read_response_header};
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse, DescribeQuorumRequest, DescribeQuorumResponse, EnvelopeRequest,
-    EnvelopeResponse,
+    EnvelopeResponse, Message,
 };
 
 /// While no controller is active requests wait so long at most.
@@ -114,18 +117,22 @@ pub(crate) async fn catch_up(shard: &Shard) {
     }
 }
 
-/// Hands a request on as it came, and its answer back as it comes.
-pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Outcome {
-    let address = match request.peer.map(|peer| peer.ip()) {
+/// Wraps a request, so that the controller treats it as coming from this client.
+fn envelope_of(request_data: Vec<u8>, principal: &str, ip: Option<IpAddr>) -> EnvelopeRequest {
+    let client_host_address = match ip {
         Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
         Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
         None => vec![0; 4],
     };
-    let envelope = EnvelopeRequest {
-        request_data: request.payload.to_vec(),
-        request_principal: Some(principal_of(request)),
-        client_host_address: address,
-    };
+    let request_principal = Some(encode_principal(principal));
+    EnvelopeRequest { request_data, request_principal, client_host_address }
+}
+
+/// Hands a request on as it came, and its answer back as it comes.
+pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -> Outcome {
+    let principal = request.asker.as_ref().map_or(ANONYMOUS, |asker| &asker.who.principal);
+    let ip = request.peer.map(|peer| peer.ip());
+    let envelope = envelope_of(request.payload.to_vec(), principal, ip);
     let ask = async |connection: &mut Connection| {
         let version = connection.version(ApiKey::Envelope, 0)?;
         let answer: EnvelopeResponse = connection.ask_within(&envelope, version, WITHIN).await?;
@@ -163,8 +170,7 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
 }
 
 /// Who asks, in Kafka's form.
-fn principal_of(request: &Request) -> Vec<u8> {
-    let known = request.asker.as_ref().map_or(ANONYMOUS, |asker| &asker.who.principal);
+fn encode_principal(known: &str) -> Vec<u8> {
     let (kind, name) = known.split_once(':').unwrap_or(("User", known));
     let mut principal = vec![0, 0];
     for text in [kind, name] {
@@ -177,7 +183,11 @@ fn principal_of(request: &Request) -> Vec<u8> {
 }
 
 /// Has the controller make topics that this broker needs for a client; returns why others are not made.
-pub(crate) async fn create_topics(shard: &Rc<Shard>, new: &[NewTopic]) -> Vec<Result<(), Refusal>> {
+pub(crate) async fn create_topics(
+    shard: &Rc<Shard>,
+    new: &[NewTopic],
+    client: Option<&Requester>,
+) -> Vec<Result<(), Refusal>> {
     let member = shard.node.config.member.as_ref().expect("only members ask controllers");
     let set_here = shard.node.config.set.get("default.replication.factor");
     let set_here = set_here.and_then(|copies| copies.parse().ok());
@@ -198,18 +208,47 @@ pub(crate) async fn create_topics(shard: &Rc<Shard>, new: &[NewTopic]) -> Vec<Re
                 .collect(),
         }
     };
-    make(shard, new.iter().map(topic).collect()).await
+    make(shard, new.iter().map(topic).collect(), client).await
+}
+
+/// Sends CreateTopics in an envelope, so that it counts against the quota of the client.
+async fn create_as(
+    client: &Requester,
+    connection: &mut Connection,
+    request: &CreateTopicsRequest,
+    version: i16,
+) -> Result<CreateTopicsResponse, String> {
+    let (Requester { identity, client_id, .. }, mut frame) = (client, Vec::new());
+    begin_request(&mut frame, ApiKey::CreateTopics, version, 0, client_id);
+    request.encode(&mut frame, version);
+    let envelope =
+        envelope_of(frame.split_off(PREFIX_BYTES), &identity.principal, identity.host.parse().ok());
+    let envelope_version = connection.version(ApiKey::Envelope, 0)?;
+    let response: EnvelopeResponse =
+        connection.ask_within(&envelope, envelope_version, WITHIN).await?;
+    if response.error_code != 0 {
+        return Err(ErrorCode::from_code(response.error_code).name());
+    }
+    read_response_header(&response.response_data.unwrap_or_default(), ApiKey::CreateTopics, version)
+        .and_then(|(_, mut body)| CreateTopicsResponse::decode(&mut body, version))
+        .map_err(|error| error.to_string())
 }
 
 /// Has the controller make these topics, and waits until this broker has heard of them. One result each.
 pub(crate) async fn make(
     shard: &Rc<Shard>,
     topics: Vec<CreatableTopic>,
+    client: Option<&Requester>,
 ) -> Vec<Result<(), Refusal>> {
+    // This broker has authorized the client, so the controller needs to know it only for quotas.
+    let client = client.filter(|_| !shard.image().secured.quotas.is_empty());
     let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: false };
     let ask = async |connection: &mut Connection| -> Result<CreateTopicsResponse, String> {
         let version = connection.version(ApiKey::CreateTopics, 7)?;
-        let answer: CreateTopicsResponse = connection.ask_within(&request, version, WITHIN).await?;
+        let answer: CreateTopicsResponse = match client {
+            Some(client) => create_as(client, connection, &request, version).await?,
+            None => connection.ask_within(&request, version, WITHIN).await?,
+        };
         // One that is not active any more says so of each topic.
         let is_active =
             |told: &CreatableTopicResult| told.error_code != ErrorCode::NotController.code();

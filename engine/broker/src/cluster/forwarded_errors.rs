@@ -34,6 +34,7 @@ pub(crate) fn count(counts: &ApiCounts, key: ApiKey, version: i16, outcome: &Out
         UpdateFeaturesResponse,
         CreateAclsResponse,
         DeleteAclsResponse,
+        AlterClientQuotasResponse,
         AlterUserScramCredentialsResponse,
         DescribeQuorumResponse,
         AddRaftVoterResponse,

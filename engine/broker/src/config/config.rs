@@ -119,6 +119,8 @@ pub struct Config {
     pub closes_deleted_users: bool,
     pub fetch: FetchSettings,
     pub deletes_topics: bool,
+    /// A client may use the `controller_mutation_rate` of this many seconds at once.
+    pub mutation_burst_s: u64,
     pub compacts: bool,
     pub controlled_shutdown: bool,
     pub described_partitions_max: i32,
@@ -274,6 +276,8 @@ impl Config {
             closes_deleted_users: values.flag("weir.close.connections.of.deleted.users"),
             fetch: values.fetch_settings(),
             deletes_topics: values.flag("delete.topic.enable"),
+            mutation_burst_s: number("controller.quota.window.num") as u64
+                * number("controller.quota.window.size.seconds") as u64,
             compacts: values.flag("log.cleaner.enable"),
             controlled_shutdown: values.flag("controlled.shutdown.enable"),
             described_partitions_max: number("max.request.partition.size.limit") as i32,

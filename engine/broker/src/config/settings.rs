@@ -221,6 +221,11 @@ settings! {
     "Whether a metadata request for an unknown topic creates the topic.";
     "delete.topic.enable" = "true", Flag,
     "Whether clients may delete topics.";
+    "controller.quota.window.num" = "11", Int("N", 1, INT_MAX),
+    "Number of windows whose controller_mutation_rate a client may use in one burst. In a \
+     cluster, set it on the controllers.";
+    "controller.quota.window.size.seconds" = "1", Int("S", 1, INT_MAX),
+    "Length of each window that controller.quota.window.num counts.";
     "message.max.bytes" = "1048588", Int("BYTES", 0, INT_MAX),
     "Maximum size of a record batch, including its header. A topic can override it with \
      max.message.bytes.";

@@ -7,13 +7,12 @@ use crate::metadata::{catalog_records, catalog_writer};
 use crate::observe::audit;
 use crate::partitions::hosted_partition::ONLY_COPIES;
 use crate::shard::shard::Shard;
-use auth::Identity;
 use controller::requests::{ControllerRequest, QuorumView};
 use controller::state::State;
-use controller::{Controller, Defaults};
+use controller::{Controller, Defaults, Requester};
 use metadata::changes::{NewTopic, Refusal};
 use model::ErrorCode;
-use runtime::{Slice, random};
+use runtime::{Slice, clock, random};
 use std::rc::Rc;
 use wire::messages::{CreatableTopic, CreatableTopicConfig};
 use wire::metadata_records::MetadataRecord;
@@ -22,17 +21,17 @@ use wire::metadata_records::MetadataRecord;
 pub(crate) async fn decide<R: ControllerRequest>(
     shard: &Rc<Shard>,
     request: R,
-    client: Option<Identity>,
+    client: Requester,
 ) -> R::Response {
     let on_first_shard = |shard: Rc<Shard>| async move {
         let (mut slice, mut response) = (Slice::begin(), None);
         let decision = async |controller: &mut Controller| {
             let mut rest = async || slice.rest().await;
-            controller.set_requester(client.as_ref());
+            controller.set_requester(Some(&client.identity));
             response = Some(request.decide(controller, &QuorumView::default(), &mut rest).await);
             controller.set_requester(None);
         };
-        if let Err((error, why)) = transact(&shard, decision).await {
+        if let Err((error, why)) = transact(&shard, Some(&client), decision).await {
             let Some(response) = &mut response else { return request.rejected(error, Some(&why)) };
             request.not_stored(response, error, &why);
         }
@@ -41,10 +40,11 @@ pub(crate) async fn decide<R: ControllerRequest>(
     shard.call(0, on_first_shard).await
 }
 
-/// Creates topics that the broker needs itself. Returns one result for each.
+/// Creates internal or automatically created topics. Returns one result for each.
 pub(super) async fn create_own_topics(
     shard: &Rc<Shard>,
     topics: Vec<NewTopic>,
+    client: Option<Requester>,
 ) -> Vec<Result<(), Refusal>> {
     let on_first_shard = |shard: Rc<Shard>| async move {
         let (count, mut results, mut slice) = (topics.len(), Vec::new(), Slice::begin());
@@ -60,13 +60,15 @@ pub(super) async fn create_own_topics(
                 slice.rest().await;
             }
         };
-        transact(&shard, decision).await.map_or_else(|error| vec![Err(error); count], |()| results)
+        let stored = transact(&shard, client.as_ref(), decision).await;
+        stored.map_or_else(|error| vec![Err(error); count], |()| results)
     };
     shard.call(0, on_first_shard).await
 }
 
 async fn transact(
     shard: &Rc<Shard>,
+    client: Option<&Requester>,
     decision: impl AsyncFnOnce(&mut Controller),
 ) -> Result<(), Refusal> {
     let catalogue = shard.catalogue();
@@ -76,7 +78,10 @@ async fn transact(
         Some(controller) => controller,
         None => load(shard).await?,
     };
+    controller.replace_mutation_buckets(catalogue.mutation_buckets.take());
+    controller.charge_mutations_to(client, clock::now().0 / 1_000_000);
     decision(&mut controller).await;
+    catalogue.mutation_buckets.set(controller.replace_mutation_buckets(Default::default()));
     store(shard, &controller.take_written()).await?;
     audit::decisions(&controller.take_events());
     catalogue.controller.set(Some(controller));
@@ -97,6 +102,7 @@ async fn load(shard: &Shard) -> Result<Controller, Refusal> {
         on_broker: config.set.clone(),
         session_ms: 0,
         balance_every_ms: None,
+        mutation_burst_s: config.mutation_burst_s,
     };
     Ok(Controller::standalone(state, id, defaults, random::seed()))
 }

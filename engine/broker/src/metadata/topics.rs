@@ -4,6 +4,7 @@
 use crate::cluster::forward;
 use crate::metadata::{catalog_records, catalog_writer, standalone_controller};
 use crate::shard::shard::Shard;
+use controller::Requester;
 use metadata::changes::{self, NewTopic, Refusal};
 use metadata::security::SecurityMetadata;
 use model::{ErrorCode, Topic, TopicId, TopicName};
@@ -13,11 +14,20 @@ use storage::directory::catalog::Catalog;
 use wire::messages::{CreatableTopic, CreateTopicsRequest};
 use wire::metadata_records::MetadataRecord;
 
-/// Creates internal or automatically created topics. Returns one result for each.
+/// Creates topics that the broker needs itself. Returns one result for each.
 pub(crate) async fn create(shard: &Rc<Shard>, new: Vec<NewTopic>) -> Vec<Result<(), Refusal>> {
+    create_for(shard, new, None).await
+}
+
+/// Like `create`, and charges the partitions to the quota of the client that caused the topics.
+pub(crate) async fn create_for(
+    shard: &Rc<Shard>,
+    new: Vec<NewTopic>,
+    client: Option<Requester>,
+) -> Vec<Result<(), Refusal>> {
     match shard.node.is_member() {
-        true => Box::pin(forward::create_topics(shard, &new)).await,
-        false => Box::pin(standalone_controller::create_own_topics(shard, new)).await,
+        true => Box::pin(forward::create_topics(shard, &new, client.as_ref())).await,
+        false => Box::pin(standalone_controller::create_own_topics(shard, new, client)).await,
     }
 }
 
@@ -25,14 +35,15 @@ pub(crate) async fn create(shard: &Rc<Shard>, new: Vec<NewTopic>) -> Vec<Result<
 pub(crate) async fn create_for_client(
     shard: &Rc<Shard>,
     topics: Vec<CreatableTopic>,
+    client: Requester,
 ) -> Vec<(String, Refusal)> {
     if shard.node.is_member() {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let results = names.into_iter().zip(forward::make(shard, topics).await);
+        let results = names.into_iter().zip(forward::make(shard, topics, Some(&client)).await);
         return results.filter_map(|(name, result)| Some((name, result.err()?))).collect();
     }
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let results = standalone_controller::decide(shard, request, None).await.topics.into_iter();
+    let results = standalone_controller::decide(shard, request, client).await.topics.into_iter();
     let failures = results.filter_map(|result| match ErrorCode::from_code(result.error_code) {
         ErrorCode::None | ErrorCode::TopicAlreadyExists => None,
         error => Some((result.name, (error, result.error_message.unwrap_or_default()))),

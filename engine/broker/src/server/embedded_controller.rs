@@ -66,6 +66,7 @@ fn settings(
             on_broker: config.set.clone(),
             session_ms: here.session_ms,
             balance_every_ms: here.balance_every_ms,
+            mutation_burst_s: config.mutation_burst_s,
         },
         tell: Arc::new(|is_warning, text| {
             line(if is_warning { Level::Warn } else { Level::Info }, COMPONENT, text)

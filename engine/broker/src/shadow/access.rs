@@ -1,4 +1,4 @@
-//! Copies the ACLs and SCRAM users of the source cluster, and reports what it cannot read.
+//! Copies the ACLs and SCRAM users of the source cluster, and reports what it does not copy.
 
 use crate::metadata::topics::{fresh_id, secure};
 use crate::observe::logging::warning;
@@ -10,8 +10,10 @@ use metadata::security::{SecurityMetadata, acl_record};
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use wire::ApiKey;
 use wire::messages::{
-    DescribeAclsRequest, DescribeAclsResponse, DescribeUserScramCredentialsRequest,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse,
 };
 use wire::metadata_records::{MetadataRecord, RemoveAccessControlEntryRecord};
@@ -29,6 +31,7 @@ pub(super) struct AccessCopy {
     log: SourceLog,
     /// The last warning about ACLs and about users. A warning is logged only when it changes.
     warnings: [Option<String>; 2],
+    has_checked_quotas: bool,
 }
 
 impl AccessCopy {
@@ -83,6 +86,9 @@ impl AccessCopy {
                 }
                 *last = current;
             }
+            if !self.has_checked_quotas {
+                self.has_checked_quotas = check_quotas(shard, cluster).await.is_ok();
+            }
         }
         Ok(())
     }
@@ -120,6 +126,24 @@ impl AccessCopy {
             "{cause}. Set weir.shadow.controllers, or create the users here with `weir user set`."
         )))
     }
+}
+
+/// Quotas divide the capacity of particular brokers, so a shadow has its own. Without any, the
+/// source's clients would be unlimited after a failover.
+async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), String> {
+    let has_own = !shard.image().secured.quotas.is_empty();
+    if has_own || !cluster.speaks(ApiKey::DescribeClientQuotas).await? {
+        return Ok(());
+    }
+    let response: DescribeClientQuotasResponse =
+        cluster.ask(&DescribeClientQuotasRequest::default()).await?;
+    if response.entries.is_some_and(|entries| !entries.is_empty()) {
+        warning!(
+            "The source has client quotas, which a shadow does not copy. Set them here with \
+             `weir quota`."
+        );
+    }
+    Ok(())
 }
 
 fn acls_of(response: &DescribeAclsResponse) -> Result<BTreeSet<Acl>, String> {

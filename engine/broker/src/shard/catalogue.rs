@@ -1,6 +1,6 @@
 //! The catalog of a running broker, on shard 0, and what is cached between its changes.
 
-use controller::Controller;
+use controller::{Controller, MutationBuckets};
 use metadata::image::{MetadataImage, TopicImage};
 use metadata::standalone::StoredRecords;
 use runtime::clock::Nanos;
@@ -18,6 +18,8 @@ pub(crate) struct Catalogue {
     pub(crate) quiet_until: Cell<Nanos>,
     /// The controller of a standalone broker, while its state equals the catalog.
     pub(crate) controller: Cell<Option<Controller>>,
+    /// The state of `controller_mutation_rate`, which must survive when `controller` is discarded.
+    pub(crate) mutation_buckets: Cell<MutationBuckets>,
     /// The image before the last append, and the topics that it lacks. The shards have released it,
     /// so the next append can update it instead of copying the current image.
     pub(crate) previous_image: Cell<Option<(Arc<MetadataImage>, Vec<Arc<TopicImage>>)>>,
@@ -32,6 +34,7 @@ impl Catalogue {
             turns: Rc::default(),
             quiet_until: Cell::default(),
             controller: Cell::default(),
+            mutation_buckets: Cell::default(),
             previous_image: Cell::default(),
             decoded: RefCell::default(),
         }

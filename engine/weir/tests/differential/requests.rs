@@ -717,8 +717,32 @@ impl Generator {
         self.plain::<_, AlterPartitionReassignmentsResponse>(request, true)
     }
 
+    /// Only validates, because a stored quota would throttle the requests that follow.
+    fn alter_client_quotas(&mut self) -> Asked {
+        let entity = self.some(1, |g| QuotaEntity {
+            entity_type: g.pick(&["user", "user", "client-id", "ip", "nosuch"]).to_owned(),
+            entity_name: g.pick(&[None, Some("192.0.2.1"), Some("")]).map(str::to_owned),
+        });
+        let keys = [
+            "producer_byte_rate",
+            "consumer_byte_rate",
+            "request_percentage",
+            "controller_mutation_rate",
+            "connection_creation_rate",
+            "nosuch",
+        ];
+        let ops = self.some(2, |g| QuotaOp {
+            key: g.pick(&keys).to_owned(),
+            value_bits: g.pick(&[1000.0_f64, 1000.0, 0.5, 0.0, -1.0, 3e9, 1e19]).to_bits() as i64,
+            remove: g.one_in(4),
+        });
+        let entries = vec![QuotaAlteration { entity, ops }];
+        let request = AlterClientQuotasRequest { entries, validate_only: true };
+        self.plain::<_, AlterClientQuotasResponse>(request, false)
+    }
+
     pub(crate) fn security(&mut self) -> Asked {
-        match self.below(6) {
+        match self.below(7) {
             0 => {
                 let request = DescribeAclsRequest {
                     resource_type_filter: 2,
@@ -765,6 +789,7 @@ impl Generator {
                 };
                 self.plain::<_, UpdateFeaturesResponse>(request, false)
             }
+            5 => self.alter_client_quotas(),
             _ => {
                 let resource_types = self.pick(&[&[][..], &[2], &[4], &[16], &[99]]).to_vec();
                 let request = ListConfigResourcesRequest { resource_types };

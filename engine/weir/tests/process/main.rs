@@ -32,6 +32,7 @@ mod open_files;
 mod overload;
 mod power_cut;
 mod produce_consume;
+mod quota_admin;
 mod quotas;
 mod records;
 mod reference;

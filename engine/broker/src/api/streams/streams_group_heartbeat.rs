@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     let mut missing: Vec<_> = missing.into_iter().map(wanted).collect();
     let may_not =
         authorizer.take_out(&mut missing, |authorizer, new| authorizer.create_topic(&new.name));
-    let mut not_made = topics.create_for_client(missing).await;
+    let mut not_made = topics.create_for_client(missing, request).await;
     let refused =
         |(new, error): (CreatableTopic, ErrorCode)| (new.name, (error, error.meaning().to_owned()));
     not_made.extend(may_not.into_iter().map(refused));

@@ -196,7 +196,7 @@ async fn create_missing(topics: Topics<'_>, request: &Request, names: &[Option<S
     if !missing.is_empty() {
         drop(image);
         let names: Vec<_> = missing.iter().map(|new| new.name.clone()).collect();
-        let results = names.into_iter().zip(topics.create(missing).await);
+        let results = names.into_iter().zip(topics.auto_create(missing, request).await);
         for (name, _) in results.filter(|(_, result)| result.is_ok()) {
             admin_change(
                 request,

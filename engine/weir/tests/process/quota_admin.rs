@@ -1,0 +1,210 @@
+//! Changing quotas and the quota on mutations, on a standalone broker and through a controller.
+
+use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{Broker, Client, free_port};
+use model::ErrorCode;
+use std::time::{Duration, Instant};
+use wire::messages::*;
+
+const STANDALONE: &[&str] = &["--weir.shards=2"];
+const CLUSTER: &[&str] = &["--weir.shards=2", "--process.roles=broker,controller"];
+const PRODUCE: &str = "producer_byte_rate";
+const MUTATIONS: &str = "controller_mutation_rate";
+const THROTTLED: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
+/// With these windows, `RATE` gives a burst of 5 partitions, and refills one in 10,000 seconds.
+const WINDOWS: &[&str] =
+    &["--controller.quota.window.num=5", "--controller.quota.window.size.seconds=10000"];
+const RATE: f64 = 0.0001;
+const REFILL_MS: i32 = 10_000_000;
+
+/// Sets a quota, or removes it if there is no value.
+fn alter(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>) -> AlteredQuota {
+    let entity =
+        vec![QuotaEntity { entity_type: entity.0.into(), entity_name: Some(entity.1.into()) }];
+    let value_bits = value.unwrap_or_default().to_bits() as i64;
+    let ops = vec![QuotaOp { key: key.to_owned(), value_bits, remove: value.is_none() }];
+    let entries = vec![QuotaAlteration { entity, ops }];
+    let request = AlterClientQuotasRequest { entries, validate_only: false };
+    // Consecutive requests cover both versions.
+    let version = (client.correlation_id % 2) as i16;
+    client.ask::<_, AlterClientQuotasResponse>(&request, version).entries.remove(0)
+}
+
+fn set(client: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>) {
+    let result = alter(client, entity, key, value);
+    assert_eq!(result.error_code, 0, "{result:?}");
+}
+
+/// Every quota, as `name key=value`.
+fn described(broker: &Broker) -> Vec<String> {
+    let response: DescribeClientQuotasResponse =
+        connect(broker).ask(&DescribeClientQuotasRequest::default(), 1);
+    let mut lines = Vec::new();
+    for QuotaEntry { entity, values } in response.entries.unwrap() {
+        let name = entity[0].entity_name.as_ref().unwrap();
+        let line = |one: &QuotaValue| {
+            format!("{name} {}={}", one.key, f64::from_bits(one.value_bits as u64))
+        };
+        lines.extend(values.iter().map(line));
+    }
+    lines.sort();
+    lines
+}
+
+/// A throttled connection is not read any more, so most requests here use a new one.
+fn connect(broker: &Broker) -> Client {
+    broker.client().patient()
+}
+
+/// Returns the error, and the throttle time as the number of partitions that it refills.
+fn create(mut client: Client, name: &str, partitions: i32, version: i16) -> (ErrorCode, i32) {
+    let num_partitions = Some(partitions);
+    let topics = vec![CreatableTopic { name: name.into(), num_partitions, ..Default::default() }];
+    let response: CreateTopicsResponse =
+        client.ask(&CreateTopicsRequest { topics, ..Default::default() }, version);
+    (ErrorCode::from_code(response.topics[0].error_code), debt(response.throttle_time_ms))
+}
+
+fn debt(throttle_time_ms: i32) -> i32 {
+    (throttle_time_ms + REFILL_MS / 2) / REFILL_MS
+}
+
+fn auto_create(broker: &Broker, name: &str) -> ErrorCode {
+    let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
+    let response: MetadataResponse =
+        connect(broker).ask(&MetadataRequest { topics, ..Default::default() }, 12);
+    ErrorCode::from_code(response.topics[0].error_code)
+}
+
+#[test]
+fn quotas_are_validated_and_survive_a_kill() {
+    for args in [STANDALONE, CLUSTER] {
+        let mut broker = Broker::start(args);
+        let client = &mut connect(&broker);
+        let versions: ApiVersionsResponse = client.ask(&ApiVersionsRequest::default(), 3);
+        let key = AlterClientQuotasRequest::KEY as i16;
+        assert!(versions.api_keys.iter().any(|api| (api.api_key, api.max_version) == (key, 1)));
+        set(client, ("user", "alice"), PRODUCE, Some(1000.0));
+        set(client, ("user", "bob"), PRODUCE, Some(2000.0));
+        set(client, ("ip", "192.0.2.1"), "connection_creation_rate", Some(5.0));
+        set(client, ("user", "bob"), PRODUCE, None);
+        for value in [-1.0, 0.0, 0.5, f64::NAN, f64::INFINITY] {
+            let result = alter(client, ("user", "alice"), PRODUCE, Some(value));
+            assert_eq!(result.error_code, ErrorCode::InvalidRequest.code());
+            assert!(result.error_message.unwrap().contains(PRODUCE));
+        }
+        let expected = ["192.0.2.1 connection_creation_rate=5", "alice producer_byte_rate=1000"];
+        assert_eq!(described(&broker), expected, "{args:?}");
+        broker.kill_and_start_again();
+        assert_eq!(described(&broker), expected, "{args:?}");
+    }
+}
+
+#[test]
+fn a_cluster_inherits_the_quotas_of_its_standalone_broker() {
+    let mut broker = Broker::start(STANDALONE);
+    set(&mut connect(&broker), ("client-id", "app"), PRODUCE, Some(1000.0));
+    broker.kill_and_start_with(CLUSTER);
+    assert_eq!(described(&broker), ["app producer_byte_rate=1000"]);
+    set(&mut connect(&broker), ("client-id", "app"), PRODUCE, None);
+    assert!(described(&broker).is_empty());
+}
+
+#[test]
+fn a_change_needs_alter_configs_and_a_mutation_is_charged_to_its_user() {
+    for args in [STANDALONE, CLUSTER] {
+        let (plain, sasl) = (free_port(), format!("127.0.0.1:{}", free_port()));
+        let is_cluster = args == CLUSTER || crate::common::is_cluster_of_one();
+        let controller = if is_cluster { ",CONTROLLER://127.0.0.1:0" } else { "" };
+        let listeners = format!("PLAINTEXT://127.0.0.1:{plain},SASL://{sasl}{controller}");
+        let security = [
+            "--listeners",
+            &listeners,
+            "--listener.security.protocol.map=SASL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "--sasl.enabled.mechanisms=PLAIN",
+            "--sasl.jaas.config=M required user_alice=\"secret\";",
+            "--authorizer.class.name=StandardAuthorizer",
+            "--super.users=User:ANONYMOUS",
+        ];
+        let _broker = Broker::start(&[args, WINDOWS, &security].concat());
+        let admin = || Client::connect(&format!("127.0.0.1:{plain}")).patient();
+        let alice = || {
+            let mut client = Client::connect(&sasl).patient();
+            assert_eq!(client.log_in("alice", "secret"), ErrorCode::None);
+            client
+        };
+        let allow = |operation: auth::acl::Operation| {
+            let creations = vec![AclCreation {
+                resource_type: auth::acl::Kind::Cluster.number(),
+                resource_name: auth::acl::CLUSTER.to_owned(),
+                principal: "User:alice".to_owned(),
+                host: "*".to_owned(),
+                operation: operation.number(),
+                permission_type: 3,
+                ..Default::default()
+            }];
+            let response: CreateAclsResponse = admin().ask(&CreateAclsRequest { creations }, 3);
+            assert_eq!(response.results[0].error_code, 0);
+        };
+        allow(auth::acl::Operation::Create);
+        allow(auth::acl::Operation::Alter);
+        let denied = alter(&mut alice(), ("user", "alice"), MUTATIONS, Some(RATE));
+        assert_eq!(denied.error_code, ErrorCode::ClusterAuthorizationFailed.code(), "{args:?}");
+        allow(auth::acl::Operation::AlterConfigs);
+        set(&mut alice(), ("user", "alice"), MUTATIONS, Some(RATE));
+        assert_eq!(create(alice(), "a", 6, 7), (ErrorCode::None, 0));
+        assert_eq!(create(alice(), "b", 1, 7), (THROTTLED, 1));
+        assert_eq!(create(admin(), "b", 1, 7), (ErrorCode::None, 0));
+    }
+}
+
+#[test]
+fn mutations_above_the_quota_are_rejected_or_delayed() {
+    for args in [STANDALONE, CLUSTER] {
+        let broker =
+            &Broker::start(&[args, WINDOWS, &["--offsets.topic.num.partitions=2"]].concat());
+        set(&mut connect(broker), ("client-id", "test"), MUTATIONS, Some(RATE));
+        assert_ne!(auto_create(broker, "automatic"), ErrorCode::UnknownTopicOrPartition);
+        assert_eq!(create(connect(broker), "a", 6, 7), (ErrorCode::None, 0));
+        assert_eq!(create(connect(broker), "b", 1, 6), (THROTTLED, 2), "{args:?}");
+        assert_eq!(create(connect(broker), "b", 1, 5), (ErrorCode::None, 3));
+        assert_eq!(auto_create(broker, "c"), ErrorCode::UnknownTopicOrPartition);
+        let deletion = DeleteTopicsRequest { topic_names: vec!["a".into()], ..Default::default() };
+        for (version, expected) in [(5, (THROTTLED.code(), 3)), (4, (0, 9))] {
+            let response: DeleteTopicsResponse = connect(broker).ask(&deletion, version);
+            let error_code = response.responses[0].error_code;
+            assert_eq!((error_code, debt(response.throttle_time_ms)), expected);
+        }
+        let lookup = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
+        let limit = Instant::now() + Duration::from_secs(60);
+        while connect(broker).ask::<_, FindCoordinatorResponse>(&lookup, 3).error_code != 0 {
+            assert!(Instant::now() < limit, "the broker did not create its offsets topic");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        set(&mut connect(broker), ("client-id", "test"), MUTATIONS, None);
+        assert_eq!(create(connect(broker), "c", 1, 7), (ErrorCode::None, 0));
+    }
+}
+
+#[test]
+fn a_shadow_has_its_own_quotas_and_keeps_debts_when_its_controller_is_rebuilt() {
+    let source = Broker::start(STANDALONE);
+    set(&mut connect(&source), ("user", "alice"), PRODUCE, Some(1000.0));
+    connect(&source).create("t", 1);
+    let (dir, of) = (temporary(), format!("--weir.shadow.of={}", source.address));
+    let shadow = Logged::start(serve(&[], dir.path(), &[WINDOWS, STANDALONE, &[&of]].concat()));
+    let all_topics = MetadataRequest { topics: None, ..Default::default() };
+    let limit = Instant::now() + Duration::from_secs(60);
+    while shadow.client().ask::<_, MetadataResponse>(&all_topics, 12).topics.is_empty() {
+        assert!(Instant::now() < limit, "the shadow did not copy the topic");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    set(&mut shadow.client(), ("client-id", "test"), MUTATIONS, Some(RATE));
+    // A shadow rejects the decided topic, which discards the cached state of its controller.
+    assert_eq!(create(shadow.client(), "a", 7, 7), (ErrorCode::PolicyViolation, 0));
+    assert_eq!(create(shadow.client(), "a", 1, 7), (THROTTLED, 2));
+    let log = shadow.stop();
+    assert_eq!(log.matches("The source has client quotas").count(), 1, "{log}");
+    let change = "client_id=test quota=controller_mutation_rate value=0.0001 principal=User:ANON";
+    assert!(log.contains(change), "{log}");
+}
