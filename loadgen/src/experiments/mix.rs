@@ -13,7 +13,7 @@ use crate::report::{html, markdown, summary};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::{Session, StartBarrier};
-use crate::verdict::result::RunResult;
+use crate::verdict::result::{RunResult, ThrottleFound};
 use model::text::redacted;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -131,24 +131,39 @@ fn gravity(ending: ExitStatus) -> usize {
     }
 }
 
-const HEAD: [&str; 7] =
-    ["load", "acked/s", "produce p50 ms", "p99 ms", "end-to-end p99 ms", "max lag", "verdict"];
+const HEAD: [&str; 10] = [
+    "load",
+    "client id",
+    "acked/s",
+    "produce p50 ms",
+    "p99 ms",
+    "end-to-end p99 ms",
+    "max lag",
+    "produce throttled s",
+    "fetch throttled s",
+    "verdict",
+];
 
 fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
     let row = |NamedRun { name, result }: &NamedRun| {
+        let client_id = result.options.get("client-id").and_then(serde_json::Value::as_str);
+        let seconds = |throttle: ThrottleFound| format!("{:.1}", throttle.total_ms as f64 / 1e3);
         vec![
             name.clone(),
+            client_id.unwrap_or_default().to_owned(),
             thousands(result.throughput.acknowledged_per_s),
             figure(result.latency.produce.p50_ms),
             figure(result.latency.produce.p99_ms),
             figure(result.latency.end_to_end.p99_ms),
             thousands(result.max_lag() as f64),
+            seconds(result.throttle.produce),
+            seconds(result.throttle.fetch),
             summary::verdict(result).to_owned(),
         ]
     };
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
-    let note =
-        "The workloads ran concurrently, so each report shows their combined CPU and memory usage.";
+    let note = "The workloads ran concurrently, so each report shows their combined CPU and memory \
+                usage. Throttle times are summed over a workload's connections.";
     let body = format!(
         "<h1>{} concurrent workloads</h1><p class=\"lead\">{}</p>{}<p>{note}</p>{}",
         runs.len(),

@@ -133,6 +133,32 @@ fn throttle_times_are_honoured_and_reported() {
 }
 
 #[test]
+fn each_load_of_a_mix_has_its_own_client_id_and_throttle_times() {
+    let _machine = MACHINE.read();
+    let broker = Broker::proxied(Duration::ZERO, |key, response| {
+        if key == FETCH {
+            response[9..13].copy_from_slice(&200i32.to_be_bytes());
+        }
+    });
+    let dir = temporary();
+    let common =
+        format!("mix --bootstrap-server {} --rate 200 --duration 2s --warmup 0s", broker.address);
+    let loads = ["--load", "--client-id reader", "--load", "--client-id writer --consumers 0"];
+    let output = loadgen(&[&words(&common)[..], &loads].concat(), &dir);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let report = std::fs::read_to_string(dir.path().join("result/report.md")).expect(&text);
+    let column = |name: &str| -> Vec<&str> {
+        let mut rows = report.lines().filter(|line| line.starts_with("| "));
+        let at = rows.next().unwrap().split(" | ").position(|cell| cell == name).unwrap();
+        rows.map(|row| row.split(" | ").nth(at).unwrap()).collect()
+    };
+    assert_eq!(column("client id"), ["reader", "writer"], "{report}");
+    assert_eq!(column("produce throttled s"), ["0.0", "0.0"], "{report}");
+    let fetch = column("fetch throttled s");
+    assert!(fetch[0].parse::<f64>().unwrap() > 0.0 && fetch[1] == "0.0", "{report}");
+}
+
+#[test]
 fn a_consumer_that_retention_overtakes_resets_its_offset() {
     let _machine = MACHINE.read();
     let broker = Broker::start("--log.retention.check.interval.ms 100");
