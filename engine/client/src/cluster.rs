@@ -132,6 +132,11 @@ impl Cluster {
         &self.nodes
     }
 
+    /// Closes all connections. The next request opens a new one.
+    pub fn disconnect(&mut self) {
+        self.connections.clear();
+    }
+
     async fn connection(&mut self, address: &str) -> Result<&mut Connection, String> {
         let known = self.connections.get(address);
         if known.is_none_or(Connection::is_due_for_renewal) {

@@ -6,8 +6,8 @@ use crate::settings::{Known, Settings};
 use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
-use runtime::random;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use runtime::{random, timer};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -47,6 +47,8 @@ pub struct Connection {
     renew_at: Option<Nanos>,
     /// From this time on, the next control request first renews the SASL session.
     reauthenticate_at: Option<Nanos>,
+    /// The broker does not read the connection before this time (KIP-219).
+    throttled_until: Option<Nanos>,
 }
 
 impl Connection {
@@ -97,6 +99,7 @@ impl Connection {
             pool,
             renew_at: None,
             reauthenticate_at: None,
+            throttled_until: None,
         };
         connection.negotiate().await.map_err(cannot)?;
         connection.start_session().await.map_err(|why| format!("broker {address}: {why}"))?;
@@ -177,6 +180,25 @@ impl Connection {
     #[must_use]
     pub fn is_due_for_renewal(&self) -> bool {
         self.renew_at.is_some_and(|at| clock::now() >= at)
+    }
+
+    /// Records the throttle time of a response that has just arrived.
+    pub(crate) fn throttle(&mut self, throttle_time_ms: i32) {
+        let ms = u64::try_from(throttle_time_ms).ok().filter(|ms| *ms > 0);
+        self.throttled_until = ms.map(|ms| clock::now() + Duration::from_millis(ms));
+    }
+
+    /// Whether the last response had a throttle time.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.throttled_until.is_some()
+    }
+
+    /// Waits until the broker reads again, so that no timeout includes the throttle time.
+    pub(crate) async fn await_throttle_end(&mut self) {
+        if let Some(until) = self.throttled_until {
+            timer::sleep_until(until).await;
+            self.throttled_until = None;
+        }
     }
 
     async fn negotiate(&mut self) -> Result<(), String> {
@@ -263,6 +285,7 @@ impl Connection {
         version: i16,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Result<(), String> {
+        self.await_throttle_end().await;
         if let Some(renewal) = self.renew_session() {
             renewal.await?;
         }

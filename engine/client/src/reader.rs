@@ -120,6 +120,12 @@ impl TopicReader {
         self.routes.partitions()
     }
 
+    /// Whether a broker has throttled this client because of a quota.
+    #[must_use]
+    pub fn was_throttled(&self) -> bool {
+        self.routes.was_throttled
+    }
+
     /// Loads the metadata again, to discover added partitions.
     ///
     /// # Errors
@@ -247,7 +253,8 @@ impl TopicReader {
     }
 
     /// Returns the next response of any leader. The result is empty if nothing arrived within
-    /// about `max_wait`, or if a transient failure is being retried.
+    /// about `max_wait`, if the broker throttles the reader, or if a transient failure is being
+    /// retried.
     ///
     /// # Errors
     /// Access is denied, a batch is corrupt, or a partition is unavailable until the timeout.
@@ -417,5 +424,7 @@ async fn fetch_from(
         |out: &mut Vec<u8>| fetch::put_request(out, version, limits, topic, TopicId::ZERO, wanted);
     connection.send(ApiKey::Fetch, version, encode).await?;
     let body = connection.response(ApiKey::Fetch, version, limit).await?;
+    // `on_response` reports a malformed response.
+    connection.throttle(fetch::throttle_time_ms(Reader::new(&body)).unwrap_or(0));
     Ok((connection, version, body))
 }

@@ -21,6 +21,8 @@ pub(crate) struct Routes {
     leaders: BTreeMap<i32, Option<String>>,
     idle: BTreeMap<String, Connection>,
     refreshed_at: Nanos,
+    /// Whether any response has had a throttle time.
+    pub(crate) was_throttled: bool,
 }
 
 impl Routes {
@@ -37,6 +39,7 @@ impl Routes {
             leaders: BTreeMap::new(),
             idle: BTreeMap::new(),
             refreshed_at: clock::now(),
+            was_throttled: false,
         };
         routes.refresh().await?;
         Ok(routes)
@@ -99,6 +102,7 @@ impl Routes {
 
     /// Returns a connection that has no request in flight.
     pub(crate) fn release(&mut self, address: String, connection: Connection) {
+        self.was_throttled |= connection.is_throttled();
         self.idle.insert(address, connection);
     }
 }

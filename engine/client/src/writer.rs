@@ -145,6 +145,12 @@ impl TopicWriter {
         self.routes.check(partition)
     }
 
+    /// Whether a broker has throttled this client because of a quota.
+    #[must_use]
+    pub fn was_throttled(&self) -> bool {
+        self.routes.was_throttled
+    }
+
     /// Writes the records, in order within each partition, and waits for the acknowledgements.
     pub async fn write(&mut self, records: &[NewRecord]) -> WriteFailures {
         if self.routes.is_older_than(METADATA_AGE_MAX) {
@@ -389,6 +395,7 @@ async fn send(
     acks: Acks,
     batches: &[(i32, &[u8])],
 ) -> Result<(Connection, Vec<(i32, ErrorCode)>), String> {
+    connection.await_throttle_end().await;
     let version = connection.version(ApiKey::Produce, PRODUCE_BY_NAME)?;
     let timeout = settings.timeout();
     let encode = |out: &mut Vec<u8>| {
@@ -409,10 +416,12 @@ async fn send(
         let sent = within(timeout, connection.send(ApiKey::Produce, version, encode)).await;
         sent.ok_or("the leader does not read the Produce request")??;
         let body = connection.response(ApiKey::Produce, version, timeout).await?;
-        produce::read_response(Reader::new(&body), version, |_, partition, error, _| {
-            errors.entry(partition).and_modify(|known| *known = error);
-        })
-        .map_err(|error| format!("malformed Produce response: {error}"))?;
+        let throttle_time_ms =
+            produce::read_response(Reader::new(&body), version, |_, partition, error, _| {
+                errors.entry(partition).and_modify(|known| *known = error);
+            })
+            .map_err(|error| format!("malformed Produce response: {error}"))?;
+        connection.throttle(throttle_time_ms);
     }
     Ok((connection, errors.into_iter().collect()))
 }
