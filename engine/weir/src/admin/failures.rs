@@ -8,6 +8,10 @@ use std::sync::LazyLock;
 /// Separates the failures within one error. It is random so that no name can contain it.
 static SEPARATOR: LazyLock<String> = LazyLock::new(|| format!("\n{:x}\n", runtime::random::seed()));
 
+/// Explains, once, why `produce` or `consume` is slow.
+pub(super) const THROTTLED: &str =
+    "a broker is throttling this client because it exceeds a quota; see `weir quota effective`";
+
 /// An error in words: what it was about, Kafka's name of it, and what the broker said.
 pub(super) fn refused(what: &str, code: i16, said: Option<&str>) -> String {
     let error = ErrorCode::from_code(code);

@@ -13,10 +13,12 @@ mod group;
 mod lag;
 mod offsets;
 mod profiles;
+pub(crate) mod quota;
 pub(crate) mod records;
 mod share_group;
 pub(crate) mod streams_group;
 mod topic;
+mod topic_changes;
 mod transaction;
 pub(crate) mod units;
 mod user;
@@ -58,6 +60,9 @@ enum Admin {
     /// List, add and remove ACLs
     #[command(subcommand)]
     Acl(acl::Verb),
+    /// List, set and delete client quotas; show which quotas apply to a client
+    #[command(subcommand)]
+    Quota(quota::Verb),
     /// Save the connection options of a cluster under a name, for --profile
     #[command(subcommand)]
     Profile(profiles::Verb),
@@ -92,7 +97,7 @@ pub(crate) fn augment(command: clap::Command) -> clap::Command {
     let command = ["produce", "consume"].into_iter().fold(command, |command, name| {
         command.mut_subcommand(name, |verb| keeping_about(verb, Where::augment_args))
     });
-    let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl"];
+    let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl", "quota"];
     names.into_iter().fold(command, |command, name| {
         command.mut_subcommand(name, |verb| {
             keeping_about(keeping_about(verb, Where::augment_args), OutputFlags::augment_args)
@@ -103,6 +108,12 @@ pub(crate) fn augment(command: clap::Command) -> clap::Command {
 /// Runs the verb if it is one of these.
 pub(crate) fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
     let admin = Admin::from_arg_matches(matches).ok()?;
+    if let Admin::Quota(verb) = &admin
+        && let Err(why) = verb.check()
+    {
+        failed(&why);
+        return Some(ExitCode::from(2));
+    }
     let done = match admin {
         Admin::Profile(verb) => profiles::run(verb),
         admin => {
@@ -151,6 +162,7 @@ async fn dispatch(cluster: &mut Cluster, admin: Admin, format: Format) -> Result
         Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
         Admin::User(verb) => user::run(cluster, verb, format).await,
         Admin::Acl(verb) => acl::run(cluster, verb, format).await,
+        Admin::Quota(verb) => quota::run(cluster, verb, format).await,
         Admin::Records(_) | Admin::Topic(TopicVerb::Records(_)) | Admin::Profile(_) => {
             unreachable!("the callers run these commands")
         }

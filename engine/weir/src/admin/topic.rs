@@ -3,6 +3,7 @@
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
 use super::offsets::{EARLIEST, LATEST, Partition, list_reachable};
+use super::topic_changes::{self, Outcome};
 use super::units;
 use super::view::{Format, View, print_json, print_line};
 use clap::{ArgAction, Subcommand};
@@ -13,11 +14,10 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
-    CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeleteRecordsPartition,
-    DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic, DeleteTopicState,
-    DeleteTopicsRequest, DeleteTopicsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    MetadataTopic,
+    CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsTopic,
+    CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, MetadataTopic,
 };
 
 const TIMEOUT_MS: i32 = 30_000;
@@ -113,13 +113,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
                 timeout_ms: TIMEOUT_MS,
                 validate_only: dry_run.dry_run,
             };
-            let response: CreatePartitionsResponse = cluster.ask_controller(&request).await?;
-            let failures = response
-                .results
-                .iter()
-                .filter(|result| result.error_code != 0)
-                .map(|r| refused(&r.name, r.error_code, r.error_message.as_deref()));
-            all_fine(failures.collect())?;
+            let outcome = topic_changes::send_one(cluster, request).await?;
+            if outcome.error != ErrorCode::None {
+                return Err(outcome.failure());
+            }
             print_line(&format!("{topic}: {partitions} partitions{}", told(dry_run.dry_run)));
             Ok(())
         }
@@ -258,11 +255,10 @@ async fn create(
     let name = new.name.clone();
     let request =
         CreateTopicsRequest { topics: vec![new], timeout_ms: TIMEOUT_MS, validate_only: dry_run };
-    let response: CreateTopicsResponse = cluster.ask_controller(&request).await?;
-    let result = response.topics.first().ok_or("the broker returned no result for the topic")?;
-    let exists = ErrorCode::from_code(result.error_code) == ErrorCode::TopicAlreadyExists;
-    if result.error_code != 0 && !(exists && if_not_exists) {
-        return Err(refused(&name, result.error_code, result.error_message.as_deref()));
+    let outcome = topic_changes::send_one(cluster, request).await?;
+    let exists = outcome.error == ErrorCode::TopicAlreadyExists;
+    if outcome.error != ErrorCode::None && !(exists && if_not_exists) {
+        return Err(outcome.failure());
     }
     let what = if exists { "already exists" } else { "created" };
     if !dry_run {
@@ -294,20 +290,16 @@ async fn delete(cluster: &mut Cluster, topics: Vec<String>, if_exists: bool) -> 
         topic_names: topics,
         timeout_ms: TIMEOUT_MS,
     };
-    let response: DeleteTopicsResponse = cluster.ask_controller(&request).await?;
     let mut failures = Vec::new();
-    for result in response.responses {
-        let name = result.name.unwrap_or_default();
-        match ErrorCode::from_code(result.error_code) {
-            ErrorCode::None => print_line(&format!("{name}: deleted")),
-            ErrorCode::UnknownTopicOrPartition if if_exists => {
-                print_line(&format!("{name}: does not exist"));
-            }
-            _ => {
-                failures.push(refused(&name, result.error_code, result.error_message.as_deref()));
-            }
+    let on_outcome = |outcome: Outcome| match outcome.error {
+        ErrorCode::None => print_line(&format!("{}: deleted", outcome.topic)),
+        ErrorCode::UnknownTopicOrPartition if if_exists => {
+            print_line(&format!("{}: does not exist", outcome.topic));
         }
-    }
+        _ => failures.push(outcome.failure()),
+    };
+    let sent = topic_changes::send(cluster, request, on_outcome).await;
+    failures.extend(sent.err());
     all_fine(failures)
 }
 

@@ -50,7 +50,8 @@ pub(crate) enum Verb {
         #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(i32).range(4096..=16384))]
         iterations: i32,
     },
-    /// Delete a user's credentials; by default, Weir brokers then close the user's connections
+    /// Delete a user's credentials; by default Weir also closes the user's connections, and
+    /// Apache Kafka leaves them open
     Delete {
         /// User name
         name: String,

@@ -33,6 +33,7 @@ mod overload;
 mod power_cut;
 mod produce_consume;
 mod quota_admin;
+mod quota_command;
 mod quotas;
 mod records;
 mod reference;

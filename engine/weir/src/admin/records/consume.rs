@@ -6,6 +6,7 @@ use super::display::put_record;
 use super::flags::ConsumeFlags;
 use super::printer::Printer;
 use super::topic_lookup::brokers_for;
+use crate::admin::failures::{THROTTLED, report};
 use crate::admin::view::{Format, warn};
 use client::{
     Cluster, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader, within,
@@ -121,7 +122,12 @@ impl Consumer {
             if !self.flags.follow && self.reader.positions().is_empty() {
                 return Ok(());
             }
-            for fetched in self.reader.poll().await? {
+            let was_throttled = self.reader.was_throttled();
+            let polled = self.reader.poll().await?;
+            if self.reader.was_throttled() && !was_throttled {
+                report(THROTTLED);
+            }
+            for fetched in polled {
                 if fetched.is_out_of_range {
                     self.reset(fetched.partition).await?;
                 } else if !self.print(fetched).await? || self.remaining == 0 {

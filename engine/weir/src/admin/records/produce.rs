@@ -3,7 +3,7 @@
 use super::flags::ProduceFlags;
 use super::input::{self, Chunk, Line};
 use super::topic_lookup::brokers_for;
-use crate::admin::failures::{all_fine, report};
+use crate::admin::failures::{THROTTLED, all_fine, report};
 use crate::admin::view::Format;
 use client::{Cluster, Settings, TopicWriter};
 use std::io::IsTerminal;
@@ -98,7 +98,11 @@ async fn write_round(
             break;
         }
     }
+    let was_throttled = writer.was_throttled();
     let failures = writer.write(&records).await;
+    if writer.was_throttled() && !was_throttled {
+        report(THROTTLED);
+    }
     totals.written += records.len() - failures.rejected.len() - failures.unacknowledged.len();
     totals.unacknowledged += failures.unacknowledged.len();
     rejected.extend(failures.rejected.into_iter().map(|(index, why)| (numbers[index], why)));
