@@ -3,7 +3,7 @@
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the content type and the content of each file.
-const FILES: [(&str, &str, &str); 13] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
     ("/style.css", "text/css; charset=utf-8", include_str!("page/style.css")),
@@ -14,6 +14,7 @@ const FILES: [(&str, &str, &str); 13] = [
     ("/format.js", SCRIPT, include_str!("page/format.js")),
     ("/groups.js", SCRIPT, include_str!("page/groups.js")),
     ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/quotas.js", SCRIPT, include_str!("page/quotas.js")),
     ("/records.js", SCRIPT, include_str!("page/records.js")),
     ("/topics.js", SCRIPT, include_str!("page/topics.js")),
     ("/widgets.js", SCRIPT, include_str!("page/widgets.js")),

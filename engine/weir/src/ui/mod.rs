@@ -15,6 +15,7 @@ mod scan;
 mod server;
 mod snapshot;
 mod state;
+mod throttling;
 
 use self::state::Console;
 use crate::admin::{self, Where};
@@ -25,6 +26,7 @@ use runtime::socket::Listener;
 use runtime::{Io, Runtime};
 use std::io::Write;
 use std::net::SocketAddr;
+use std::num::NonZeroU16;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,6 +42,10 @@ struct Options {
     /// Time between two samples of the cluster, from 100ms to 1h
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = interval)]
     interval: Duration,
+    /// The weir.metrics.listen addresses of the brokers, from which the console reads throttle
+    /// times; may be repeated (default: none)
+    #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',', value_parser = metrics_address)]
+    metrics_address: Vec<String>,
     #[command(flatten)]
     cluster: Where,
 }
@@ -48,6 +54,18 @@ fn interval(text: &str) -> Result<Duration, String> {
     let interval = admin::units::timeout(text)?;
     let is_allowed = (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval);
     is_allowed.then_some(interval).ok_or_else(|| "the interval must be from 100ms to 1h".to_owned())
+}
+
+fn metrics_address(text: &str) -> Result<String, String> {
+    let is_in_name = |one: char| one.is_ascii_alphanumeric() || "-._".contains(one);
+    let is_valid = |(host, port): (&str, &str)| {
+        let is_host = !host.is_empty() && host.chars().all(is_in_name);
+        port.parse::<NonZeroU16>().is_ok() && (is_host || text.parse::<SocketAddr>().is_ok())
+    };
+    match text.rsplit_once(':').is_some_and(is_valid) {
+        true => Ok(text.to_owned()),
+        false => Err("expected HOST:PORT without a scheme or a path".to_owned()),
+    }
 }
 
 /// The definition of `weir ui`.
@@ -72,6 +90,7 @@ fn serve(matches: &ArgMatches) -> Result<(), String> {
     settings.answer_within.get_or_insert(DEFAULT_TIMEOUT);
     let flags = connection_flags(matches, &bootstrap);
     let console = Rc::new(Console::new(bootstrap, settings, options.interval, flags));
+    console.throttling.replace(options.metrics_address.into_iter().map(|at| (at, None)).collect());
     let _ = runtime::process::raise_open_files();
     let signals = StopSignals::listen().map_err(|error| error.to_string())?;
     let runtime = Runtime::new(Io::Epoll).map_err(|error| error.to_string())?;

@@ -2,8 +2,11 @@
 
 use super::history::History;
 use super::snapshot::Snapshot;
+use super::throttling::Throttling;
+use crate::admin::quota::{DescribeError, Quota};
 use client::Settings;
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,6 +21,10 @@ pub(super) struct Console {
     /// Why the last sample failed, if it did.
     pub(super) error: RefCell<Option<String>>,
     pub(super) history: RefCell<History>,
+    /// The last attempt to describe the quotas.
+    pub(super) quotas: RefCell<Option<Result<Vec<Quota>, DescribeError>>>,
+    /// Each address of `--metrics-address`, and the last attempt to read it.
+    pub(super) throttling: RefCell<BTreeMap<String, Option<Result<Throttling, String>>>>,
     /// The number of requests that are reading records.
     pub(super) scans: Cell<usize>,
 }
@@ -37,6 +44,8 @@ impl Console {
             snapshot: RefCell::default(),
             error: RefCell::default(),
             history: RefCell::default(),
+            quotas: RefCell::default(),
+            throttling: RefCell::default(),
             scans: Cell::default(),
         }
     }

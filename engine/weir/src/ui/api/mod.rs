@@ -7,6 +7,7 @@ mod cluster;
 mod commands;
 mod fields;
 mod groups;
+mod quotas;
 mod records;
 mod settings;
 mod topics;
@@ -41,6 +42,7 @@ fn from_sample(console: &Console, request: &Request) -> Result<Value, Failure> {
         "/api/topic" => topics::describe(console, name()?),
         "/api/groups" => request.allow_only(&[]).map(|()| groups::list(console)),
         "/api/group" => groups::describe(console, name()?),
+        "/api/quotas" => request.allow_only(&[]).map(|()| quotas::list(console)),
         _ => Err(Failure::new(Status::NotFound, "The console has no such path.")),
     }
 }

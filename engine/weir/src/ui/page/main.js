@@ -5,12 +5,13 @@ import { broker, cluster } from "./cluster.js";
 import { h, printable, update } from "./dom.js";
 import { clock } from "./format.js";
 import { group, groups } from "./groups.js";
+import { quotas } from "./quotas.js";
 import { records, startRecords } from "./records.js";
 import { topic, topics } from "./topics.js";
 import { address, commands, notice } from "./widgets.js";
 
 const POLL_MS = 2000;
-const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"]];
+const TABS = [["Cluster", "#/"], ["Topics", "#/topics"], ["Groups", "#/groups"], ["Records", "#/records"], ["Quotas", "#/quotas"]];
 const ROUTES = new Map([
   ["", { tab: "Cluster", view: cluster, api: () => "/api/cluster" }],
   ["broker", { tab: "Cluster", view: broker, api: ({ id }) => address("/api/broker", { id }), settings: ({ id }) => ({ broker: id }) }],
@@ -19,6 +20,7 @@ const ROUTES = new Map([
   ["groups", { tab: "Groups", view: groups, api: () => "/api/groups" }],
   ["group", { tab: "Groups", view: group, api: ({ name }) => address("/api/group", { name }) }],
   ["records", { tab: "Records", view: records, api: () => "/api/topics", start: startRecords }],
+  ["quotas", { tab: "Quotas", view: quotas, api: () => "/api/quotas" }],
 ]);
 
 const element = (id) => document.getElementById(id);

@@ -1,12 +1,14 @@
 //! Samples the cluster at a fixed interval, whether or not a browser is connected.
 //!
-//! In: Kafka responses. Out: a snapshot and a point of history. Never: a request that changes state.
+//! In: Kafka responses and metrics. Out: a snapshot and a point of history. Never: a request that
+//! changes state.
 
 mod ages;
 mod broker;
 mod cluster;
 mod groups;
 mod link;
+mod quotas;
 mod trends;
 
 use self::ages::Ages;
@@ -19,6 +21,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 pub(super) async fn run(console: Rc<Console>) {
+    runtime::spawn(quotas::describe_forever(Rc::clone(&console)));
+    for address in console.throttling.borrow().keys() {
+        runtime::spawn(quotas::scrape_forever(Rc::clone(&console), address.clone()));
+    }
     let mut sampler = Sampler::new(&console.bootstrap, &console.settings);
     let (mut trends, mut ages) = (Trends::default(), Ages::default());
     loop {

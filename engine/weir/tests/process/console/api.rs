@@ -56,8 +56,9 @@ fn every_command_that_a_view_shows_is_valid() {
     let console = Console::start(&broker.address);
     let id = console.until("/api/cluster", is_connected)["brokers"][0]["id"].clone();
     let paths = format!(
-        "cluster broker?id={id} topics topic?name=odd groups group?name=billing records?topic=odd \
-         records?topic=odd&from=start&search=x records?topic=odd&partition=0&offset=1 \
+        "cluster broker?id={id} topics topic?name=odd groups group?name=billing quotas \
+         records?topic=odd records?topic=odd&from=start&search=x \
+         records?topic=odd&partition=0&offset=1 \
          records?topic=odd&time=5&isolation=read_uncommitted"
     );
     for path in paths.split(' ') {

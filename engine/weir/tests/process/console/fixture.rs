@@ -16,6 +16,9 @@ use wire::messages::{
 /// Markup, a terminal escape code and a right-to-left override.
 pub(super) const MARKUP: &str =
     "<img src=x onerror=\"document.title='run'\">\u{1b}[31m\u{202e}&lt;";
+/// That markup as the page must show it.
+pub(super) const AS_TEXT: &str =
+    r#"<img src=x onerror="document.title='run'">\u{1b}[31m\u{202e}&lt;"#;
 /// The smallest integer that a JavaScript number cannot hold.
 pub(super) const LARGE: i64 = (1 << 53) + 1;
 pub(super) const BINARY_BYTES: usize = 1024 * 1024;
@@ -41,8 +44,13 @@ pub(super) struct Console {
 
 impl Console {
     pub(super) fn start(bootstrap: &str) -> Self {
+        Self::start_with(bootstrap, &[])
+    }
+
+    pub(super) fn start_with(bootstrap: &str, flags: &[&str]) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_weir"))
             .args(["ui", "--listen", "127.0.0.1:0", "--interval", "200ms", "-b", bootstrap])
+            .args(flags)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();

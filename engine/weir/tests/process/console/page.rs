@@ -1,11 +1,10 @@
 //! The page of the console as headless Chromium renders it.
 
 use super::browser::Browser;
-use super::fixture::{Console, EXPLANATION, LARGE, broker_with_data, eventually, produce_order};
+use super::fixture::{
+    AS_TEXT, Console, EXPLANATION, LARGE, broker_with_data, eventually, produce_order,
+};
 use serde_json::json;
-
-/// The markup of the fixture as the page must show it.
-const AS_TEXT: &str = r#"<img src=x onerror="document.title='run'">\u{1b}[31m\u{202e}&lt;"#;
 
 #[test]
 fn the_page_explains_lag_shows_markup_as_text_and_survives_an_outage() {
