@@ -174,6 +174,25 @@ def waiting(image, _site):
         assert row.split()[3:6] == [str(len(sent) + 1), str(len(sent) + 1), "0"]
 
 
+def check_quotas(sh):
+    tool = f"kafka-configs {SERVER}"
+    both = "--entity-type users --entity-name bo --entity-type clients --entity-default"
+    done = sh(f"{tool} --alter {both} --add-config producer_byte_rate=10485760")
+    assert done == "Completed updating config for user bo.\n"
+    sh(f"{tool} --alter --user bo --add-config consumer_byte_rate=1024,request_percentage=12.5")
+    sh(f"{tool} --alter --user bo --add-config consumer_byte_rate=-1", 1)
+    done = sh(f"{tool} --alter --ip-defaults --add-config connection_creation_rate=900")
+    assert done == "Completed updating default config for ips in the cluster.\n"
+    for flags, expected in {
+        both: "user-principal 'bo', the default client-id are producer_byte_rate=1.048576E7",
+        "--user bo": "user-principal 'bo' are consumer_byte_rate=1024.0, request_percentage=12.5",
+        "--entity-type ips": "the default ip are connection_creation_rate=900.0",
+    }.items():
+        assert sh(f"{tool} --describe {flags}") == f"Quota configs for {expected}\n"
+    sh(f"{tool} --alter --user bo --delete-config consumer_byte_rate,request_percentage")
+    assert sh(f"{tool} --describe --user bo") == ""
+
+
 def configs(image, _site):
     listeners = {
         "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092,SASL_PLAINTEXT://localhost:9094",
@@ -193,6 +212,8 @@ def configs(image, _site):
             "cleanup.policy=compact,delete",
             "segment.ms=600000",
         ]
+
+        check_quotas(sh)
 
         user = "--entity-type users --entity-name ann"
         scram = "SCRAM-SHA-512=[iterations=8192,password=ann-secret]"
