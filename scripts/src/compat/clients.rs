@@ -258,18 +258,19 @@ impl Broker {
     fn start(data: &Path) -> Result<Self, String> {
         let no_delay =
             ["--group.initial.rebalance.delay.ms=0", "--group.consumer.heartbeat.interval.ms=500"];
-        Self::start_as("debug", data, &[&["--listen", "127.0.0.1:0"], &no_delay[..]].concat())
+        let args = [&["--listen", "127.0.0.1:0"], &no_delay[..]].concat();
+        Self::start_as(&top().join("target/debug/weir"), data, &args)
     }
 
     /// The optimised program with these flags; on a free port unless they say where.
     pub(crate) fn start_release(data: &Path, args: &[&str]) -> Result<Self, String> {
         let says_where = args.iter().any(|arg| arg.starts_with("--listen"));
         let listen: &[&str] = if says_where { &[] } else { &["--listen", "127.0.0.1:0"] };
-        Self::start_as("release", data, &[listen, args].concat())
+        Self::start_as(&steps::program("weir"), data, &[listen, args].concat())
     }
 
-    fn start_as(profile: &str, data: &Path, args: &[&str]) -> Result<Self, String> {
-        let mut child = Command::new(top().join("target").join(profile).join("weir"))
+    fn start_as(weir: &Path, data: &Path, args: &[&str]) -> Result<Self, String> {
+        let mut child = Command::new(weir)
             .arg("serve")
             .args(args)
             .arg("--data-dir")

@@ -3,7 +3,7 @@
 
 use crate::compat::clients::Broker;
 use crate::support::kafka;
-use crate::support::steps::{Done, top, works};
+use crate::support::steps::{self, Done, top, works};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -231,7 +231,7 @@ pub(crate) fn streams_smoke(
         let work = home.join(name.replace([' ', ','], "-"));
         empty(&work)?;
         let mut broker = Killed::start(data, &SMOKE_BROKER)?;
-        let weir = top().join("target/release/weir").display().to_string();
+        let weir = steps::program("weir").display().to_string();
         for topic in TOPICS {
             let create =
                 ["topic", "-b", &broker.address, "create", topic, "--partitions", PARTITIONS];

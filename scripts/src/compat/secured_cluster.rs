@@ -2,7 +2,7 @@
 
 use crate::compat::security;
 use crate::support::server_process::Server;
-use crate::support::steps::{self, Done, free_address, top};
+use crate::support::steps::{self, Done, free_address};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -151,5 +151,5 @@ impl SecuredCluster {
 
 /// The path of the broker under test.
 pub(crate) fn program() -> String {
-    top().join("target/release/weir").display().to_string()
+    steps::program("weir").display().to_string()
 }

@@ -209,7 +209,7 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     let expected = Expected::of(suite)?;
     let home = top().join("target/compat").join(list_of(suite));
     std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
-    steps::run("cargo", &["build", "--quiet", "--release", "-p", "weir"])?;
+    steps::build_released_packages(&["weir"])?;
     let data = home.join("data");
     let _ = std::fs::remove_dir_all(&data);
     let results = match suite {
@@ -327,7 +327,7 @@ fn librdkafka(
     let kafka_version = if group_protocol == "classic" { "3.9.0" } else { "4.0.0" };
     let tests = source.join("tests");
     at(&source, "make", &["-C", "tests", "test-runner", "-j2"])?;
-    let weir = top().join("target/release/weir");
+    let weir = steps::program("weir");
     // One test's other producer is Kafka's Java client.
     let kafka = home.join("kafka");
     kafka::lay_out(&kafka)?;
