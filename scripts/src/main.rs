@@ -106,6 +106,12 @@ enum Verb {
         #[arg(long)]
         java: bool,
     },
+    /// Compare the rates that real clients reach under quotas on Weir and Apache Kafka (needs Java and Maven)
+    Quotas {
+        /// Use the weir of this directory instead of building it
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+    },
     /// Check the licences of shipped dependencies, and Cargo.lock against security advisories
     Audit,
     /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain
@@ -274,6 +280,7 @@ fn main() -> ExitCode {
         Verb::Configurations { only, kafka } => operations::configurations(&only, kafka),
         Verb::Alerts { only } => compat::alerts::run(&only),
         Verb::Fidelity { java } => compat::fidelity::run(java),
+        Verb::Quotas { programs } => compat::quotas::run(programs.as_deref()),
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => simulations::attack(),

@@ -76,6 +76,7 @@ impl Part {
                 Xtask(&["configurations", "--kafka"], JAVA),
                 Xtask(&["differential"], JAVA),
                 Xtask(&["fidelity", "--java"], JAVA),
+                Xtask(&["quotas"], JAVA),
                 Xtask(&["compat", "controllers"], JAVA),
                 Xtask(&["compat", "quorum"], JAVA),
                 Xtask(&["compat", "shadow"], JAVA),

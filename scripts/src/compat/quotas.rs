@@ -1,0 +1,63 @@
+//! `cargo xtask quotas`: starts Apache Kafka and Weir with the same users, and has
+//! engine/weir/tests/compat/quotas.py compare the rates that real clients reach under quotas.
+
+use crate::support::kafka;
+use crate::support::python::install_python;
+use crate::support::server_process::with_started;
+use crate::support::steps::{self, Done, free_address, top};
+use std::path::Path;
+use std::process::Command;
+
+const SCRIPT: &str = "engine/weir/tests/compat/quotas.py";
+/// The users that the script authenticates as, and their password.
+const USERS: [&str; 4] = ["librdkafka-single", "librdkafka-shared", "java-single", "java-shared"];
+const PASSWORD: &str = "quota-secret";
+
+/// The settings of both brokers. `controller` is empty, or Kafka's further listener after a comma.
+fn settings(plaintext: &str, sasl: &str, controller: &str) -> String {
+    let listeners = format!("PLAINTEXT://{plaintext},USERS://{sasl}");
+    let users = USERS.map(|user| format!("user_{user}=\"{PASSWORD}\"")).join(" ");
+    format!(
+        "listeners={listeners}{controller}\nadvertised.listeners={listeners}\n\
+         listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT\n\
+         sasl.enabled.mechanisms=PLAIN\ngroup.initial.rebalance.delay.ms=0\n\
+         offsets.topic.num.partitions=1\nlistener.name.users.plain.sasl.jaas.config=\
+         org.apache.kafka.common.security.plain.PlainLoginModule required {users};\n"
+    )
+}
+
+/// Runs the comparison with the weir in `programs`, or else with a debug build.
+pub(crate) fn run(programs: Option<&Path>) -> Done {
+    let python = match install_python("python-operations", &["confluent-kafka"]) {
+        Ok(python) => python,
+        Err(why) => {
+            println!("    skipped: the comparison of quotas: {why}");
+            return Ok(());
+        }
+    };
+    if programs.is_none() {
+        steps::build_programs(&["weir"])?;
+    }
+    let weir = programs.map_or_else(|| top().join("target/debug"), Path::to_owned).join("weir");
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    let [kafka_sasl, weir_plaintext, weir_sasl] =
+        [free_address()?, free_address()?, free_address()?];
+    let kafka_settings = settings("$LISTEN", &kafka_sasl, ",CONTROLLER://$CONTROLLER");
+    kafka::with_broker(&libs, &kafka_settings, |kafka_plaintext, _, kafka_home| {
+        let home = kafka_home.join("weir");
+        let file = home.join("server.properties");
+        // Both shards accept connections from the start, so that they share the quotas.
+        let own = format!(
+            "weir.shards=2\nweir.shards.active.min=2\nlog.dirs={}\n",
+            home.join("data").display()
+        );
+        steps::write(&file, &(settings(&weir_plaintext, &weir_sasl, "") + &own))?;
+        let mut server = Command::new(&weir);
+        server.arg("serve").arg(&file);
+        with_started("Weir", &weir_plaintext, &home, &mut server, |_, _, _| {
+            let libs = libs.display().to_string();
+            let addresses = [kafka_plaintext, &kafka_sasl, &weir_plaintext, &weir_sasl];
+            steps::run(&python, &[&["-B", SCRIPT, &libs], &addresses[..]].concat())
+        })
+    })
+}
