@@ -11,6 +11,7 @@ pub(crate) mod loadgen_runs;
 pub(crate) mod measure;
 pub(crate) mod partition_count;
 pub(crate) mod profile;
+pub(crate) mod quotas;
 pub(crate) mod rdkafka_performance;
 pub(crate) mod regressions;
 pub(crate) mod replication;

@@ -10,6 +10,7 @@ use crate::bench::idle_replicas;
 use crate::bench::loadgen_runs;
 use crate::bench::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
 use crate::bench::partition_count;
+use crate::bench::quotas;
 use crate::bench::rdkafka_performance;
 use crate::bench::replication;
 use crate::bench::restart;
@@ -60,7 +61,8 @@ const LOAD: &[&str] = &[
 ];
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
-                         failover restart compaction many metrics librdkafka kafka replicas tansu";
+                         failover restart compaction many metrics quotas librdkafka kafka replicas \
+                         tansu";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -68,7 +70,7 @@ pub(crate) struct Options {
     /// With kafka or replicas, run only this load, such as default or tls (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
-    /// With kafka or replicas, check the procedure at low rates; the figures mean nothing
+    /// With kafka, replicas or quotas, check the procedure at low rates; the figures mean nothing
     #[arg(long, requires = "scenario")]
     trial: bool,
     /// With sink, compare loadgen with this other build of it
@@ -87,8 +89,11 @@ fn compare(suite: &Suite, extent: Extent<'_>) -> Done {
 }
 
 pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
-    if !["kafka", "replicas"].contains(&scenario) && (options.trial || !options.only.is_empty()) {
-        return Err("--only and --trial apply only to bench kafka and bench replicas".to_owned());
+    if !["kafka", "replicas"].contains(&scenario) && !options.only.is_empty() {
+        return Err("--only applies only to bench kafka and bench replicas".to_owned());
+    }
+    if !["kafka", "replicas", "quotas"].contains(&scenario) && options.trial {
+        return Err("--trial applies only to bench kafka, replicas and quotas".to_owned());
     }
     if scenario != "sink" && options.baseline.is_some() {
         return Err("--baseline applies only to bench sink".to_owned());
@@ -104,6 +109,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "backends" => backends::run(rounds),
         "many" => partition_count::run(rounds),
         "metrics" => scrape_cost::run(rounds),
+        "quotas" => quotas::run(rounds, options.trial),
         "tail" => fetch_cost::run(rounds),
         "cores" => shards::run(rounds),
         "groups" => groups(rounds),
