@@ -9,6 +9,7 @@ pub mod acls;
 pub mod authorizer;
 mod host;
 pub mod jaas;
+pub mod oauth;
 pub mod sasl_server;
 pub mod scram;
 

@@ -1,8 +1,12 @@
 //! The server side of a SASL exchange. It turns client messages into replies and performs no I/O.
 
+use crate::oauth::{InitialResponse, Rejection, ValidToken};
 use crate::scram::{Challenge, Credential, Hash};
 use aws_lc_rs::constant_time;
 use std::collections::BTreeMap;
+
+/// What a client learns about its rejected token (RFC 7628, section 3.2.2).
+const INVALID_TOKEN: &str = "{\"status\":\"invalid_token\"}";
 
 /// A SASL mechanism that a listener can enable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,11 +15,14 @@ pub enum Mechanism {
     Plain,
     /// A proof that the password is known.
     Scram(Hash),
+    /// A signed token of an identity provider (RFC 7628).
+    OauthBearer,
 }
 
 impl Mechanism {
     /// All that are served.
-    pub const ALL: [Self; 3] = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512)];
+    pub const ALL: [Self; 4] =
+        [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OauthBearer];
 
     /// Its name.
     #[must_use]
@@ -23,6 +30,7 @@ impl Mechanism {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(hash) => hash.mechanism(),
+            Self::OauthBearer => "OAUTHBEARER",
         }
     }
 
@@ -56,6 +64,10 @@ pub struct SaslServer {
     mechanism: Mechanism,
     challenge: Option<Challenge>,
     claimed_user: Option<String>,
+    /// The time for which the accepted token is valid.
+    token_remaining_ms: Option<u64>,
+    /// Why the token was rejected.
+    rejection: Option<String>,
 }
 
 /// The result of processing one SASL message from the client.
@@ -71,7 +83,13 @@ impl SaslServer {
     /// Begins one.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
-        Self { mechanism, challenge: None, claimed_user: None }
+        Self {
+            mechanism,
+            challenge: None,
+            claimed_user: None,
+            token_remaining_ms: None,
+            rejection: None,
+        }
     }
 
     /// Its mechanism.
@@ -86,7 +104,20 @@ impl SaslServer {
         self.claimed_user.as_deref()
     }
 
-    /// Reads the client's next message. `credential` finds what is known of a user, `nonce` is random text without a comma.
+    /// The time for which the credential stays valid, if it expires.
+    #[must_use]
+    pub fn credential_remaining_ms(&self) -> Option<u64> {
+        self.token_remaining_ms
+    }
+
+    /// Why the client's token was rejected. The exchange then fails with the next message.
+    #[must_use]
+    pub fn rejection(&self) -> Option<&str> {
+        self.rejection.as_deref()
+    }
+
+    /// Reads the client's next message. `credential` finds a user's SCRAM credential, `validate`
+    /// checks a bearer token, and `nonce` is random text without a comma.
     ///
     /// # Errors
     /// It is not whom it says to be.
@@ -95,6 +126,7 @@ impl SaslServer {
         message: &[u8],
         known: &Mechanisms,
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
+        validate: impl FnOnce(&str) -> Result<ValidToken, Rejection>,
         nonce: &str,
     ) -> Result<Step, String> {
         match (self.mechanism, self.challenge.take()) {
@@ -113,6 +145,35 @@ impl SaslServer {
             (Mechanism::Scram(_), Some(challenge)) => {
                 let user = challenge.user.clone();
                 challenge.prove(message).map(|answer| Step::Proved(answer, user))
+            }
+            (Mechanism::OauthBearer, _) => self.bearer(message, validate),
+        }
+    }
+
+    /// A rejection takes two steps: a challenge with the status, which the client acknowledges,
+    /// and then the error.
+    fn bearer(
+        &mut self,
+        message: &[u8],
+        validate: impl FnOnce(&str) -> Result<ValidToken, Rejection>,
+    ) -> Result<Step, String> {
+        if self.rejection.is_some() {
+            return Err(INVALID_TOKEN.to_owned());
+        }
+        let response =
+            InitialResponse::parse(message).ok_or("the OAUTHBEARER message is malformed")?;
+        match validate(response.token) {
+            Ok(ValidToken { subject, remaining_ms }) => {
+                self.claimed_user = Some(subject.clone());
+                if response.authorization_id.is_some_and(|id| id != subject) {
+                    return Err("the authorization id must match the token's subject".to_owned());
+                }
+                self.token_remaining_ms = Some(remaining_ms);
+                Ok(Step::Proved(Vec::new(), subject))
+            }
+            Err(Rejection { subject, reason }) => {
+                (self.claimed_user, self.rejection) = (subject, Some(reason));
+                Ok(Step::Answer(INVALID_TOKEN.into()))
             }
         }
     }
@@ -154,7 +215,13 @@ mod tests {
             [("alice", "a-secret"), ("empty", "")].map(|(user, word)| (user.into(), word.into()));
         let known = Mechanisms { passwords: passwords.into(), ..Mechanisms::default() };
         let ask = |message: &[u8]| {
-            SaslServer::new(Mechanism::Plain).step(message, &known, |_, _| None, "nonce")
+            SaslServer::new(Mechanism::Plain).step(
+                message,
+                &known,
+                |_, _| None,
+                |_| unreachable!(),
+                "nonce",
+            )
         };
         let proved = Ok(Step::Proved(Vec::new(), "alice".to_owned()));
         assert_eq!(ask(b"\0alice\0a-secret"), proved);

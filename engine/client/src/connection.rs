@@ -126,11 +126,20 @@ impl Connection {
         };
         let authenticated = self.authenticate(mechanism, credentials).await;
         self.reauthenticate_at = self.renew_at;
+        if let (Known::Bearer(tokens), Err(why)) = (known, &authenticated)
+            && why.starts_with(&ErrorCode::SaslAuthenticationFailed.name())
+        {
+            tokens.cache.on_rejected();
+            return Err(format!("{mechanism}: {why}; the broker's log has the reason"));
+        }
         authenticated.map_err(|why| format!("{mechanism}: {why}"))
     }
 
-    /// Renews the session if that is due. The box breaks the recursion through `ask_within`.
-    fn renew_session(&mut self) -> Option<Pin<Box<dyn Future<Output = Result<(), String>> + '_>>> {
+    /// Renews the SASL session if that is due. A caller that frames its own requests calls this
+    /// while no response is outstanding. The box breaks the recursion through `ask_within`.
+    pub fn renew_session(
+        &mut self,
+    ) -> Option<Pin<Box<dyn Future<Output = Result<(), String>> + '_>>> {
         self.reauthenticate_at.take_if(|at| clock::now() >= *at)?;
         Some(Box::pin(self.start_session()))
     }

@@ -10,6 +10,7 @@ mod client_file;
 mod cluster;
 mod connection;
 mod http;
+mod identity_provider;
 mod jaas_file;
 mod leaders;
 mod member;
@@ -22,6 +23,7 @@ mod routes;
 mod sasl;
 mod settings;
 mod snapshots;
+mod token_cache;
 mod tokens;
 mod writer;
 
@@ -32,6 +34,7 @@ pub use cluster::{
 };
 pub use connection::{Connection, receive_frame};
 pub use http::{HttpRequest, http_get};
+pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
 pub use member::GroupMember;

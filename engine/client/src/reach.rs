@@ -87,13 +87,16 @@ pub(crate) fn said(error: &io::Error) -> String {
     format!("{}{error}{}", if is_tls { "TLS: " } else { "" }, advice(error))
 }
 
+pub(crate) const TRUSTSTORE_REMEDY: &str =
+    "; set ssl.truststore.location to a truststore with the issuing CA";
+
 /// What to do about a handshake that failed.
 fn advice(error: &io::Error) -> &'static str {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => "; set ssl.truststore.location to a truststore with the issuing CA",
+        )) => TRUSTSTORE_REMEDY,
         Some(rustls::Error::InvalidMessage(_)) => {
             "; check that the port uses TLS (security.protocol)"
         }

@@ -46,6 +46,8 @@ pub(crate) struct Exchange {
 
 enum Step {
     First,
+    /// OAUTHBEARER: the client has acknowledged the rejection of its token.
+    Rejected,
     /// SCRAM: the server's signature must be this one.
     Proved {
         signature: Vec<u8>,
@@ -90,13 +92,17 @@ impl Exchange {
         let text = String::from_utf8_lossy(challenge).into_owned();
         match &self.credentials {
             Credentials::Plain { .. } => Ok(None),
-            // A challenge says why the token is refused.
+            Credentials::Bearer { .. } if matches!(self.step, Step::Rejected) => {
+                Err("the broker rejected the token".to_owned())
+            }
+            // A challenge rejects the token. The error follows the acknowledgement.
             Credentials::Bearer { .. } if !challenge.is_empty() => {
-                Err(format!("the broker rejected the token: {text}"))
+                self.step = Step::Rejected;
+                Ok(Some(vec![1]))
             }
             Credentials::Bearer { .. } => Ok(None),
             Credentials::Scram { hash, password, .. } => match &self.step {
-                Step::First => {
+                Step::First | Step::Rejected => {
                     let (last, signature) = self.prove(*hash, password, &text)?;
                     self.step = Step::Proved { signature };
                     Ok(Some(last.into_bytes()))
@@ -199,8 +205,7 @@ mod tests {
             Exchange::new(Credentials::Bearer { token: "T".to_owned(), extensions }, String::new());
         assert_eq!(bearer.first(), b"n,,\x01auth=Bearer T\x01logicalCluster=lkc-1\x01\x01");
         assert_eq!(bearer.answer(b""), Ok(None));
-        assert!(
-            bearer.answer(b"{\"status\":\"invalid_token\"}").unwrap_err().contains("invalid_token")
-        );
+        assert_eq!(bearer.answer(b"{\"status\":\"invalid_token\"}"), Ok(Some(vec![1])));
+        assert!(bearer.answer(b"").is_err());
     }
 }

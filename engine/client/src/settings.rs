@@ -4,7 +4,7 @@ use crate::client_file::{normalize, parse_client_file, unused};
 use crate::http::HttpRequest;
 use crate::jaas_file::jaas_section;
 use crate::sasl::Credentials;
-use crate::tokens::Tokens;
+use crate::tokens::{TOKEN_URL, Tokens};
 use auth::jaas::Login;
 use auth::scram::Hash;
 use rustls::ClientConfig;
@@ -99,6 +99,22 @@ impl Security {
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
         self.tls.as_ref().map(Reloadable::reload)
+    }
+
+    /// Whether the client authenticates with OAUTHBEARER.
+    #[must_use]
+    pub fn uses_tokens(&self) -> bool {
+        matches!(self.login, Some((_, Known::Bearer(_))))
+    }
+
+    /// Obtains an OAUTHBEARER token if one is due, so that connections need not wait for it.
+    ///
+    /// # Errors
+    /// The last attempt failed. The previous token may still be valid.
+    pub async fn renew_token(&self) -> Result<(), String> {
+        let Some((_, Known::Bearer(tokens))) = &self.login else { return Ok(()) };
+        tokens.token().await?;
+        tokens.cache.failure().map_or(Ok(()), Err)
     }
 
     /// The principal by which a cluster's ACLs know this client, as far as the client can tell.
@@ -196,7 +212,11 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
         "SCRAM-SHA-256" => ("SCRAM-SHA-256", scram(Hash::Sha256)?),
         "SCRAM-SHA-512" => ("SCRAM-SHA-512", scram(Hash::Sha512)?),
         "OAUTHBEARER" => {
-            let login = jaas.as_ref().ok_or_else(absent)?;
+            // A token file, or the client.credentials settings, need no JAAS options.
+            let empty = Login { module: String::new(), options: BTreeMap::new() };
+            let login = jaas.as_ref().or(properties.get(TOKEN_URL).map(|_| &empty));
+            let login =
+                login.ok_or_else(|| format!("sasl.mechanism=OAUTHBEARER needs {TOKEN_URL}"))?;
             (
                 "OAUTHBEARER",
                 Known::Bearer(Tokens::of(login, properties, || client_config(properties))?),

@@ -1,7 +1,10 @@
 //! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
 
 use crate::http::{HttpRequest, basic, percent_encoded};
+use crate::identity_provider::{file_of, is_untrusted, read_file, tls_settings, with_jaas_remedy};
+use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
+use auth::oauth::unverified_expiry_ms;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use model::text::redacted;
@@ -10,21 +13,23 @@ use rustls::ClientConfig;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Duration;
+use transport::tls::client_config;
 
-/// A token is fetched anew once so much of its life is over, as by Kafka's clients.
-const RENEWED_AFTER: f64 = 0.8;
-/// Of a token that does not say how long it lives.
+/// The lifetime of a token that does not state one.
 const LIFETIME_S: f64 = 300.0;
-/// Fetched tokens that are remembered; more are fetched for each connection.
-const REMEMBERED: usize = 1000;
+/// The lifetime of a token from a file, which another program may replace at any time. It is also
+/// the least lifetime of any token, which bounds the rate of requests to the provider.
+const LIFETIME_MIN_S: f64 = 1.0;
+const LIFETIME_MAX_S: f64 = 365.0 * 86_400.0;
+pub(crate) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 
-/// Where tokens come from, and those fetched so far.
+/// Where tokens come from, and the latest one.
 pub(crate) struct Tokens {
-    source: Source,
-    /// One after the other, never taken back: threads share them without a lock.
-    fetched: Vec<OnceLock<Fetched>>,
+    source: Arc<Source>,
+    pub(crate) cache: TokenCache,
     /// What is sent with a token (KIP-342).
     pub(crate) extensions: Vec<(String, String)>,
 }
@@ -40,12 +45,9 @@ enum Source {
         url: String,
         request: HttpRequest,
         tls: Arc<ClientConfig>,
+        /// Whether the system's truststore applies if `tls` does not trust the provider.
+        may_use_system_trust: bool,
     },
-}
-
-struct Fetched {
-    token: String,
-    renew_at_ms: i64,
 }
 
 impl Tokens {
@@ -59,12 +61,11 @@ impl Tokens {
             Some((name.strip_prefix("extension_")?.to_owned(), value.clone()))
         };
         let property = |name: &str| properties.get(name).filter(|value| !value.is_empty()).cloned();
-        let source = match property("sasl.oauthbearer.token.endpoint.url") {
-            None => Self::unsecured(login)?,
-            Some(url) if url.starts_with("file:") => {
-                Source::File(url.trim_start_matches("file:").trim_start_matches("//").into())
-            }
-            Some(url) => {
+        let url = property(TOKEN_URL);
+        let source = match (url.as_deref().and_then(file_of), url) {
+            (Some(path), _) => Source::File(path),
+            (None, None) => Self::unsecured(login)?,
+            (None, Some(url)) => {
                 let of = |property_name: &str, option: &str| match property(property_name) {
                     Some(value) => Ok(value),
                     None => login.option(option),
@@ -79,13 +80,23 @@ impl Tokens {
                 let request =
                     request.map_err(|why| format!("sasl.oauthbearer.token.endpoint.url: {why}"))?;
                 let header = authorization(&id, &secret, property(URLENCODE).as_deref())?;
-                Source::Endpoint { url, request: request.authorization(header), tls: tls()? }
+                // Java's clients use only the JAAS options, and librdkafka's files have none.
+                let own = tls_settings(login);
+                let has_truststore =
+                    ["truststore.location", "truststore.certificates", "ca.location", "ca.pem"]
+                        .iter()
+                        .any(|name| property(&format!("ssl.{name}")).is_some());
+                Source::Endpoint {
+                    url: redacted(&url),
+                    request: request.authorization(header),
+                    tls: if own.is_empty() { tls()? } else { client_config(&own)? },
+                    may_use_system_trust: own.is_empty() && has_truststore,
+                }
             }
         };
-        let fetched = (0..REMEMBERED).map(|_| OnceLock::new()).collect();
         Ok(Self {
-            source,
-            fetched,
+            source: Arc::new(source),
+            cache: TokenCache::default(),
             extensions: login.options.iter().filter_map(extension).collect(),
         })
     }
@@ -108,7 +119,7 @@ impl Tokens {
         }
         if claims.is_empty() {
             return Err(
-                "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url, or for testing an \
+                "OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url, or for a test of Apache Kafka an \
                  unsecured token: unsecuredLoginStringClaim_sub=\"NAME\" in sasl.jaas.config"
                     .to_owned(),
             );
@@ -118,32 +129,34 @@ impl Tokens {
         Ok(Source::Unsecured { claims, lifetime_s })
     }
 
-    /// A token that is good for some time.
+    /// Returns a valid token, without blocking the calling thread.
     pub(crate) async fn token(&self) -> Result<String, String> {
-        let now_ms = clock::unix_ms();
-        match &self.source {
-            Source::Unsecured { claims, lifetime_s } => Ok(unsecured(claims, now_ms, *lifetime_s)),
-            Source::File(path) => {
-                let text = std::fs::read_to_string(path);
-                let text = text.map_err(|error| format!("token of {}: {error}", path.display()))?;
-                Ok(text.trim().to_owned())
+        self.cache.get(|| Arc::clone(&self.source).issue()).await
+    }
+}
+
+impl Source {
+    async fn issue(self: Arc<Self>) -> Result<Issued, String> {
+        let briefly = |token| Issued { token, lifetime: Duration::from_secs_f64(LIFETIME_MIN_S) };
+        match &*self {
+            Self::Unsecured { claims, lifetime_s } => {
+                Ok(briefly(unsecured(claims, clock::unix_ms(), *lifetime_s)))
             }
-            Source::Endpoint { url, request, tls } => {
-                let latest = self.fetched.iter().map_while(OnceLock::get).last();
-                if let Some(known) = latest.filter(|known| now_ms < known.renew_at_ms) {
-                    return Ok(known.token.clone());
+            Self::File(path) => {
+                let text = read_file(path).await;
+                let text = text.map_err(|why| format!("token of {}: {why}", path.display()))?;
+                Ok(briefly(text.trim().to_owned()))
+            }
+            Self::Endpoint { url, request, tls, may_use_system_trust } => {
+                let mut response = request.clone().send_with(Some(Arc::clone(tls))).await;
+                if *may_use_system_trust && response.as_ref().is_err_and(|why| is_untrusted(why)) {
+                    response = request.clone().send_with(None).await;
                 }
-                let answer = request.clone().send_with(Some(Arc::clone(tls))).await;
-                let url = redacted(url);
-                let answer = answer.map_err(|why| format!("no token from {url}: {why}"))?;
-                let fetched = read_answer(&answer, now_ms).ok_or_else(|| {
+                let response = response
+                    .map_err(|why| format!("no token from {url}: {}", with_jaas_remedy(why)))?;
+                read_response(&response, clock::unix_ms()).ok_or_else(|| {
                     format!("no token from {url}: there is no access_token in its response")
-                })?;
-                let token = fetched.token.clone();
-                let free = self.fetched.iter().find(|place| place.get().is_none());
-                // Another thread may have taken the place just now: its token is as good.
-                let _ = free.map(|place| place.set(fetched));
-                Ok(token)
+                })
             }
         }
     }
@@ -160,12 +173,16 @@ fn authorization(id: &str, secret: &str, urlencode: Option<&str>) -> Result<Stri
     Ok(basic(credentials.as_bytes()))
 }
 
-fn read_answer(answer: &str, now_ms: i64) -> Option<Fetched> {
-    let answer: Value = serde_json::from_str(answer).ok()?;
-    let token = answer["access_token"].as_str()?.to_owned();
-    let lifetime_s = answer["expires_in"].as_f64().unwrap_or(LIFETIME_S);
-    let renew_at_ms = now_ms + (lifetime_s * RENEWED_AFTER * 1000.0) as i64;
-    Some(Fetched { token, renew_at_ms })
+/// The lifetime is the shorter of `expires_in` and the token's own claim, which the broker uses.
+fn read_response(response: &str, now_ms: i64) -> Option<Issued> {
+    let response: Value = serde_json::from_str(response).ok()?;
+    let token = response["access_token"].as_str()?.to_owned();
+    let claimed_s =
+        unverified_expiry_ms(&token).map(|ms| ms.saturating_sub(now_ms) as f64 / 1000.0);
+    let stated = [response["expires_in"].as_f64(), claimed_s].into_iter().flatten();
+    let lifetime_s = stated.reduce(f64::min).unwrap_or(LIFETIME_S);
+    let lifetime = Duration::from_secs_f64(lifetime_s.clamp(LIFETIME_MIN_S, LIFETIME_MAX_S));
+    Some(Issued { token, lifetime })
 }
 
 /// A JWS without a signature (RFC 7515, appendix A.5).
@@ -194,7 +211,7 @@ mod tests {
         let tokens = Tokens::of(&login(options), &BTreeMap::new(), none)
             .unwrap_or_else(|why| panic!("{why}"));
         assert_eq!(tokens.extensions, [("x".to_owned(), "y".to_owned())]);
-        let Source::Unsecured { claims, lifetime_s } = &tokens.source else {
+        let Source::Unsecured { claims, lifetime_s } = &*tokens.source else {
             panic!("it is unsecured")
         };
         let token = unsecured(claims, 5_000, *lifetime_s);
@@ -212,12 +229,18 @@ mod tests {
     }
 
     #[test]
-    fn a_fetched_token_is_renewed_before_it_ends() {
-        let fetched = read_answer("{\"access_token\":\"T\",\"expires_in\":100}", 1_000).unwrap();
-        assert_eq!((fetched.token.as_str(), fetched.renew_at_ms), ("T", 81_000));
-        assert!(
-            read_answer("{\"error\":\"no\"}", 0).is_none() && read_answer("<html>", 0).is_none()
-        );
+    fn a_fetched_token_lives_as_long_as_the_response_and_its_claim_allow() {
+        let lifetime_s = |response: Value| {
+            read_response(&response.to_string(), 5_000).map(|issued| issued.lifetime.as_secs())
+        };
+        let jwt = unsecured(&[], 5_000, 60);
+        assert_eq!(lifetime_s(json!({"access_token": "T", "expires_in": 100})), Some(100));
+        assert_eq!(lifetime_s(json!({"access_token": jwt, "expires_in": 100})), Some(60));
+        assert_eq!(lifetime_s(json!({"access_token": jwt})), Some(60));
+        assert_eq!(lifetime_s(json!({"access_token": "T"})), Some(300));
+        assert_eq!(lifetime_s(json!({"access_token": "T", "expires_in": -1e300})), Some(1));
+        assert_eq!(lifetime_s(json!({"error": "no"})), None);
+        assert!(read_response("<html>", 0).is_none());
     }
 
     #[test]

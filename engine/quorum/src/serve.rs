@@ -192,14 +192,22 @@ async fn answer_each(
         if let Some(total) = wanted.filter(|total| buffer.bytes().len() >= *total) {
             visitor.spoke(clock::now());
             let frame = buffer.take(total).slice(PREFIX_BYTES..total);
+            if let Some(pause) = login.pause_before(&frame) {
+                pause.await;
+            }
             let (out, ends) = match answer_one(node, &mut login, told, &frame).await {
                 Ok(answered) => answered,
                 Err(why) => (Vec::new(), Some(why)),
             };
+            if let (Some(why), None) = (login.rejection(), &ends) {
+                node.on_login_failed(peer, login.attempt(), why);
+            }
             let is_sent =
                 out.is_empty() || stream.send(&mut vec![SharedBytes::copy_of(&out)]).await.is_ok();
             if let Some(why) = ends {
                 return match login.has_failed() {
+                    // The first step of the rejection has been reported.
+                    true if login.rejection().is_some() => {}
                     true => node.on_login_failed(peer, login.attempt(), &why),
                     false => node.on_connection_closed(peer, &why),
                 };

@@ -1,12 +1,15 @@
 //! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
+use crate::token_validator::TokenValidator;
 use auth::Identity;
+use auth::oauth::InitialResponse;
 use auth::sasl_server::{Mechanism, Mechanisms, SaslServer, Step};
 use auth::scram::{Credential, Hash};
 use model::ErrorCode;
 use runtime::clock::{self, Nanos};
-use runtime::random;
+use runtime::{random, timer};
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use wire::frame::{PREFIX_BYTES, frame_bytes};
@@ -21,6 +24,10 @@ use wire::{ApiKey, WireError};
 const UNAUTHENTICATED_BYTES_MAX: usize = 512 * 1024;
 /// A connection that has not authenticated within this time is closed.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+/// A connection may start one re-authentication in this time, unless its sessions are shorter.
+const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
+/// The cap of 34 years keeps the expiry of a session within the clock's range.
+const SESSION_MS_MAX: u64 = 1 << 40;
 
 /// The limits of SASL authentication on one listener.
 #[derive(Clone, Copy)]
@@ -36,8 +43,7 @@ impl LoginLimits {
         let number = |name: &str| settings.get(name).and_then(|text| text.parse::<u64>().ok());
         let session_ms = Mechanism::ALL.map(|mechanism| {
             let own = number(&format!("{}.{REAUTH}", mechanism.name().to_lowercase()));
-            // The cap of 34 years keeps the expiry within the clock's range.
-            own.or(number(REAUTH)).unwrap_or(0).min(1 << 40)
+            own.or(number(REAUTH)).unwrap_or(0).min(SESSION_MS_MAX)
         });
         let bytes = number("sasl.server.max.receive.size").map(|bytes| bytes as usize);
         Self { session_ms, frame_bytes_max: bytes.unwrap_or(UNAUTHENTICATED_BYTES_MAX) }
@@ -55,8 +61,13 @@ impl LoginLimits {
 pub struct Login {
     /// `None`: nobody has to log in here.
     sasl: Option<Arc<Mechanisms>>,
+    tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
     opened_at: Nanos,
+    /// The earliest start of the next re-authentication.
+    may_reauthenticate_at: Nanos,
+    /// The length of the current session, or zero if it does not expire.
+    session_lifetime: Duration,
     /// The version of the last ApiVersions request before authentication.
     api_versions: Option<i16>,
     who: Arc<Identity>,
@@ -84,7 +95,7 @@ enum State {
     Idle,
     /// `is_bare`: its messages come without a request around them, as by clients of before Kafka 1.0.
     Proving {
-        proof: SaslServer,
+        proof: Box<SaslServer>,
         is_bare: bool,
     },
 }
@@ -102,10 +113,25 @@ pub enum Turn {
 
 impl Login {
     /// Starts a connection. Without `sasl`, the client need not authenticate.
-    pub(crate) fn new(sasl: Option<Arc<Mechanisms>>, limits: LoginLimits, who: Identity) -> Self {
-        let (opened_at, who) = (clock::now(), Arc::new(who));
-        let (state, known, has_failed) = (State::Idle, None, false);
-        Self { sasl, limits, opened_at, api_versions: None, who, state, known, has_failed }
+    pub(crate) fn new(
+        sasl: Option<Arc<Mechanisms>>,
+        tokens: Option<Arc<TokenValidator>>,
+        limits: LoginLimits,
+        who: Identity,
+    ) -> Self {
+        Self {
+            sasl,
+            tokens,
+            limits,
+            opened_at: clock::now(),
+            may_reauthenticate_at: Nanos(0),
+            session_lifetime: Duration::ZERO,
+            api_versions: None,
+            who: Arc::new(who),
+            state: State::Idle,
+            known: None,
+            has_failed: false,
+        }
     }
 
     /// The time by which the client must have authenticated, until it has.
@@ -130,6 +156,16 @@ impl Login {
     #[must_use]
     pub fn is_authenticating(&self) -> bool {
         matches!(self.state, State::Proving { .. })
+    }
+
+    /// Why the client's token was rejected. Many clients disconnect before the second step of the
+    /// rejection, so the caller reports the failure after the first.
+    #[must_use]
+    pub fn rejection(&self) -> Option<&str> {
+        match &self.state {
+            State::Proving { proof, .. } => proof.rejection(),
+            State::Idle => None,
+        }
     }
 
     /// Whether `on_frame` has ended the connection.
@@ -171,6 +207,33 @@ impl Login {
         frame_bytes(bytes, max.min(self.limits.frame_bytes_max))
     }
 
+    /// What the connection must wait for before it passes this frame to `on_frame`: its turn to
+    /// re-authenticate, or the key of its token. An ordinary request never waits.
+    #[inline]
+    pub fn pause_before<'a>(
+        &'a mut self,
+        payload: &'a [u8],
+    ) -> Option<Pin<Box<dyn Future<Output = ()> + 'a>>> {
+        let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
+        if is_handshake && let Some((mechanism, Some(_))) = self.known {
+            // Kafka rejects an early attempt. A delay bounds the rate without failing the client.
+            let session = self.limits.session(mechanism).unwrap_or(Duration::MAX);
+            let starts_at = self.may_reauthenticate_at.max(clock::now());
+            self.may_reauthenticate_at = starts_at + REAUTHENTICATION_INTERVAL.min(session / 2);
+            return Some(Box::pin(timer::sleep_until(starts_at)));
+        }
+        let State::Proving { proof, is_bare } = &self.state else { return None };
+        let awaits_token =
+            proof.mechanism() == Mechanism::OauthBearer && proof.rejection().is_none();
+        let tokens = self.tokens.as_ref().filter(|_| awaits_token)?;
+        let message = if *is_bare { payload.to_vec() } else { auth_bytes_of(payload)? };
+        Some(Box::pin(async move {
+            if let Some(response) = InitialResponse::parse(&message) {
+                tokens.wait_for_key(response.token).await;
+            }
+        }))
+    }
+
     /// Looks at a frame's payload, before it is taken for a request. `credential` finds what is known of a user.
     ///
     /// # Errors
@@ -195,6 +258,9 @@ impl Login {
             return Ok(self.on_bare(payload, &sasl, credential));
         }
         let code = payload.first_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
+        if self.rejection().is_some() && code != ApiKey::SaslAuthenticate as i16 {
+            return Err("the client sent a request after its token was rejected".to_owned());
+        }
         let is_of_login =
             [ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16].contains(&code);
         if code == ApiKey::ApiVersions as i16 && self.known.is_none() {
@@ -222,8 +288,7 @@ impl Login {
             SaslAuthenticateRequest::decode_untrusted(&mut body, version).map_err(malformed)?;
         let (answer, why) = match self.prove(&asked.auth_bytes, &sasl, credential) {
             Ok(auth_bytes) => {
-                let lifetime = self.known.and_then(|(mechanism, _)| self.limits.session(mechanism));
-                let lifetime = lifetime.filter(|_| matches!(self.state, State::Idle));
+                let lifetime = Some(self.session_lifetime).filter(|_| !self.is_authenticating());
                 let session_lifetime_ms = lifetime.map_or(0, |lasts| lasts.as_millis() as i64);
                 (
                     SaslAuthenticateResponse {
@@ -324,7 +389,7 @@ impl Login {
             }
             _ => {}
         }
-        self.state = State::Proving { proof: SaslServer::new(wanted), is_bare };
+        self.state = State::Proving { proof: Box::new(SaslServer::new(wanted)), is_bare };
         (ErrorCode::None, None)
     }
 
@@ -340,7 +405,11 @@ impl Login {
         };
         let failed = |why| (ErrorCode::SaslAuthenticationFailed, why);
         let nonce = format!("{:016x}{:016x}", random::seed(), random::seed());
-        match proof.step(message, sasl, credential, &nonce).map_err(failed)? {
+        let tokens = self.tokens.as_ref();
+        let validate = |token: &str| {
+            tokens.expect("a listener with OAUTHBEARER has a validator").validate(token)
+        };
+        match proof.step(message, sasl, credential, validate, &nonce).map_err(failed)? {
             Step::Answer(answer) => Ok(answer),
             Step::Proved(answer, user) => {
                 let principal = format!("User:{user}");
@@ -352,7 +421,11 @@ impl Login {
                     );
                     return Err(failed(why));
                 }
-                let session = self.limits.session(proof.mechanism());
+                let of_token = proof.credential_remaining_ms().map(|ms| ms.min(SESSION_MS_MAX));
+                let limits =
+                    [self.limits.session(proof.mechanism()), of_token.map(Duration::from_millis)];
+                let session = limits.into_iter().flatten().min();
+                self.session_lifetime = session.unwrap_or_default();
                 self.known = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
                 self.who = Arc::new(Identity { principal, host: self.who.host.clone() });
                 self.state = State::Idle;
@@ -360,6 +433,14 @@ impl Login {
             }
         }
     }
+}
+
+/// The SASL message in a SaslAuthenticate request.
+fn auth_bytes_of(payload: &[u8]) -> Option<Vec<u8>> {
+    let (key, header, mut body) = RequestHeader::read(payload).ok()?;
+    let request = (key == ApiKey::SaslAuthenticate)
+        .then(|| SaslAuthenticateRequest::decode_untrusted(&mut body, header.version));
+    Some(request?.ok()?.auth_bytes)
 }
 
 fn framed<M: Message>(answer: &M, version: i16, correlation_id: i32) -> Vec<u8> {
@@ -374,7 +455,7 @@ fn framed<M: Message>(answer: &M, version: i16, correlation_id: i32) -> Vec<u8> 
 mod tests {
     use super::*;
     use runtime::simulated::{Disk, Simulation};
-    use runtime::{Io, Runtime, timer};
+    use runtime::{Io, Runtime};
     use wire::header::{begin_request, read_response_header};
     use wire::messages::{ApiVersionsRequest, MetadataRequest};
 
@@ -386,7 +467,7 @@ mod tests {
         let reauth =
             reauth.map(|(of, ms)| (format!("{of}connections.max.reauth.ms"), ms.to_string()));
         let who = Identity { principal: auth::ANONYMOUS.to_owned(), host: "h".to_owned() };
-        Login::new(Some(Arc::new(sasl)), LoginLimits::of(&reauth.into()), who)
+        Login::new(Some(Arc::new(sasl)), None, LoginLimits::of(&reauth.into()), who)
     }
 
     fn ask<M: Message>(login: &mut Login, request: &M, version: i16) -> Result<Turn, String> {
@@ -479,6 +560,23 @@ mod tests {
             let turn = login.on_frame(b"\0a\0x", |_, _| None);
             assert_eq!(turn, Ok(Turn::Answered(vec![0; 4])));
             assert_eq!(ask(&mut login, &MetadataRequest::default(), 9), Ok(Turn::Passes));
+        });
+    }
+
+    #[test]
+    fn a_connection_reauthenticates_at_most_once_a_second() {
+        in_twin(async {
+            let mut login = login(60_000);
+            let (started_at, key) = (clock::now(), (ApiKey::SaslHandshake as i16).to_be_bytes());
+            for _ in 0..5 {
+                if let Some(pause) = login.pause_before(&key) {
+                    pause.await;
+                }
+                assert_eq!(handshake(&mut login, "PLAIN", 1), 0);
+                assert_eq!(authenticate(&mut login, b"\0a\0x").error_code, 0);
+            }
+            assert_eq!(clock::now().since(started_at) / 1_000_000_000, 3);
+            assert!(login.pause_before(&(ApiKey::Produce as i16).to_be_bytes()).is_none());
         });
     }
 

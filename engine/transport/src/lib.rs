@@ -18,6 +18,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 pub mod tls;
+pub mod token_validator;
 mod trust;
 
 pub use protocol::Protocol;

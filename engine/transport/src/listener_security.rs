@@ -3,6 +3,7 @@
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
 use crate::tls::{ListenerTls, listener_tls};
+use crate::token_validator::TokenValidator;
 use crate::{Protocol, Reloadable, Stream};
 use auth::jaas::Login as Jaas;
 use auth::sasl_server::{Mechanism, Mechanisms};
@@ -30,6 +31,8 @@ pub struct ListenerSecurity {
     names: NameRules,
     /// What it knows of those who log in.
     sasl: Option<Arc<Mechanisms>>,
+    /// Present if the listener enables OAUTHBEARER.
+    tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
     /// Who gives a wrong password hears of it after so long.
     pub refuses_after: Duration,
@@ -57,6 +60,9 @@ impl ListenerSecurity {
         let text = |name: &str| properties.get(name).map_or("", String::as_str);
         let ms = |name: &str| text(name).parse().map(Duration::from_millis).unwrap_or_default();
         let sasl = protocol.has_sasl().then(|| mechanisms(properties)).transpose()?;
+        let has_tokens =
+            sasl.as_ref().is_some_and(|on| on.served.contains(&Mechanism::OauthBearer));
+        let tokens = has_tokens.then(|| TokenValidator::of(properties)).transpose()?;
         let tls = protocol.has_tls().then(|| Reloadable::new(properties, listener_tls));
         Ok(Self {
             protocol,
@@ -64,9 +70,16 @@ impl ListenerSecurity {
             tell,
             names: NameRules::read(text("ssl.principal.mapping.rules"))?,
             sasl: sasl.map(Arc::new),
+            tokens: tokens.map(Arc::new),
             limits: LoginLimits::of(properties),
             refuses_after: ms("connection.failed.authentication.delay.ms"),
         })
+    }
+
+    /// The validator of a listener that enables OAUTHBEARER.
+    #[must_use]
+    pub fn token_validator(&self) -> Option<&Arc<TokenValidator>> {
+        self.tokens.as_ref()
     }
 
     /// As `Reloadable::reload`, for the keystore and truststore. A listener without TLS returns `None`.
@@ -116,7 +129,7 @@ impl ListenerSecurity {
             Some(certificate) => format!("User:{}", self.names.name(&owner_of(&certificate)?)?),
         };
         let who = Identity { principal, host: host.unwrap_or_default() };
-        Ok((stream, Login::new(self.sasl.clone(), self.limits, who)))
+        Ok((stream, Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, who)))
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::config::initial_users::{self, INITIAL_USERS};
 use crate::config::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::config::listeners::{self, ListenerSetting};
+use crate::config::oauth::KeySetConfig;
 use crate::config::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
 use crate::config::settings::Setting;
 use crate::config::sources::Sources;
@@ -94,6 +95,8 @@ pub struct Config {
     pub listeners: Vec<ListenerSetting>,
     /// How each of them lets clients in.
     pub listener_security: Vec<ListenerSecurity>,
+    /// The key set of each served listener that enables OAUTHBEARER.
+    pub key_sets: Vec<KeySetConfig>,
     /// Whose rights are looked at; none: everybody may do everything.
     pub guard: Option<Arc<StandardAuthorizer>>,
     /// Where Prometheus may ask.
@@ -251,6 +254,7 @@ impl Config {
                 .iter()
                 .map(|one| values.listener_security(one))
                 .collect::<Result<_, _>>()?,
+            key_sets: Vec::new(),
             listener_limits: listeners
                 .iter()
                 .map(|one| values.listener_limits(&one.name))
@@ -336,8 +340,10 @@ impl Config {
             }
             _ => {}
         }
+        config.member = member;
+        config.key_sets = values.key_sets(config.served_listeners())?;
         let warnings = values.warnings.borrow().clone();
-        Ok(Self { member, set: values.set.clone(), warnings, ..config })
+        Ok(Self { set: values.set.clone(), warnings, ..config })
     }
 
     /// Whether the node serves clients, which a node with only the controller role does not.
@@ -363,12 +369,40 @@ impl Config {
         of_broker.filter(|_| self.is_broker()).chain(of_controller)
     }
 
+    /// The security of each kind of outgoing connection, with its name in the log.
+    pub(crate) fn clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {
+        let (member, controller, shadow) =
+            (self.member.as_ref(), self.controller.as_ref(), self.shadow.as_ref());
+        let clients = [
+            ("broker-to-broker", member.map(|one| &one.to_brokers)),
+            ("broker-to-controller", member.map(|one| &one.to_controllers)),
+            ("controller-to-controller", controller.map(|one| &one.to_controllers)),
+            ("shadow-to-broker", shadow.map(|one| &one.security)),
+            ("shadow-to-controller", shadow.map(|one| &one.controller_security)),
+        ];
+        clients.into_iter().filter_map(|(name, one)| Some((name, Arc::clone(one?)))).collect()
+    }
+
+    /// The kinds of outgoing connections that authenticate with OAUTHBEARER.
+    #[must_use]
+    pub fn token_clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {
+        self.clients().into_iter().filter(|(_, security)| security.uses_tokens()).collect()
+    }
+
+    /// Whether the node validates or presents OAUTHBEARER tokens.
+    pub(crate) fn uses_oauth(&self) -> bool {
+        !self.key_sets.is_empty() || !self.token_clients().is_empty()
+    }
+
     /// A setting's value as text, and whether it was set rather than default.
     #[must_use]
     pub fn value_of(&self, setting: &Setting) -> (String, bool) {
         let set = self.set.get(setting.name);
         let value = self.derived.get(setting.name).or(set);
-        (value.map_or(setting.default, String::as_str).to_owned(), set.is_some())
+        let value = value.map_or(setting.default, String::as_str);
+        // A URL may hold credentials.
+        let is_url = setting.name.ends_with(".url");
+        (if is_url { model::text::redacted(value) } else { value.to_owned() }, set.is_some())
     }
 }
 

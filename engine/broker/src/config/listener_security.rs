@@ -2,6 +2,7 @@
 
 use crate::config::initial_users;
 use crate::config::listeners::{ListenerSetting, listener_name, protocol_map};
+use crate::config::oauth::{JWKS_URL, KeySetConfig, TOKEN_URL, oauth_login};
 use crate::config::settings::SETTINGS;
 use crate::config::values::{OF_LISTENER, Values, split_listener};
 use crate::observe::logging::warning;
@@ -18,6 +19,8 @@ use transport::listener_security::ListenerSecurity;
 use transport::tls::certificate_warnings;
 
 const JAAS: &str = "sasl.jaas.config";
+const OAUTH: &str = "OAUTHBEARER";
+const OF_OAUTH: &str = "sasl.oauthbearer.";
 const MAP: &str = "listener.security.protocol.map";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const MECHANISMS: [&str; 5] = ["plain", "scram-sha-256", "scram-sha-512", "gssapi", "oauthbearer"];
@@ -45,7 +48,12 @@ impl Values {
         let own = self.set.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix(&prefix)?.to_owned(), value.clone()))
         });
-        general.chain(own).collect()
+        let of_mechanism = own.clone().filter_map(|(name, value)| {
+            let name =
+                name.strip_prefix("oauthbearer.").filter(|name| name.starts_with(OF_OAUTH))?;
+            Some((name.to_owned(), value))
+        });
+        general.chain(own).chain(of_mechanism).collect()
     }
 
     /// Removes each `listener.name.*` setting that no listener would read, with a warning.
@@ -61,7 +69,8 @@ impl Values {
                 _ if !is_per_listener(base) => format!("{base} cannot be set per listener"),
                 _ if is_listener(scope) => continue,
                 Some((listener, word)) if is_listener(listener) && MECHANISMS.contains(&word) => {
-                    if [JAAS, "connections.max.reauth.ms"].contains(&base) {
+                    let is_of_oauth = word == "oauthbearer" && base.starts_with(OF_OAUTH);
+                    if is_of_oauth || [JAAS, "connections.max.reauth.ms"].contains(&base) {
                         continue;
                     }
                     format!("{base} cannot be set per SASL mechanism")
@@ -130,8 +139,8 @@ impl Values {
         };
         if entries.iter().any(is_custom) {
             return Err(format!(
-                "{scope}{JAAS}: custom login modules are not supported; use {PLAIN_MODULE} or \
-                 Kafka's ScramLoginModule"
+                "{scope}{JAAS}: custom login modules are not supported; use {PLAIN_MODULE}, or \
+                 Kafka's ScramLoginModule or OAuthBearerLoginModule"
             ));
         }
         Ok(entries)
@@ -176,6 +185,20 @@ impl Values {
             certificate_warnings(&settings).into_iter().for_each(|text| self.warn(text));
         }
         Ok(listener_security)
+    }
+
+    /// The key set of each of these listeners that enables OAUTHBEARER.
+    pub(super) fn key_sets<'l>(
+        &self,
+        listeners: impl Iterator<Item = (&'l ListenerSetting, &'l ListenerSecurity)>,
+    ) -> Result<Vec<KeySetConfig>, String> {
+        let mut key_sets = Vec::new();
+        for (ListenerSetting { name, .. }, security) in listeners {
+            let Some(validator) = security.token_validator().cloned() else { continue };
+            let login = oauth_login(self.jaas_entries(name, OAUTH)?);
+            key_sets.push(KeySetConfig::of(name, &self.of_listener(name), &login, validator)?);
+        }
+        Ok(key_sets)
     }
 
     /// The JAAS entry with which this node authenticates to the same listener of other nodes.
@@ -223,14 +246,21 @@ impl Values {
             if mechanism.is_empty() {
                 return Err(format!(
                     "the listener {listener} uses SASL between nodes; set {mechanism_setting} to \
-                     PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"
+                     PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
                 ));
             }
             let login = match mechanism {
-                "OAUTHBEARER" => self.jaas_entries(listener, mechanism)?.pop(),
-                _ => Some(self.own_login(listener, mechanism)?),
+                // Without a key set the peers may be Kafka's controllers, which accept unsigned tokens.
+                OAUTH if settings[TOKEN_URL].is_empty() && !settings[JWKS_URL].is_empty() => {
+                    return Err(format!(
+                        "{mechanism_setting}={OAUTH} needs a signed token for the listener \
+                         {listener} of other nodes; set {TOKEN_URL}"
+                    ));
+                }
+                OAUTH => oauth_login(self.jaas_entries(listener, mechanism)?),
+                _ => self.own_login(listener, mechanism)?,
             };
-            settings.extend(login.map(|login| (JAAS.to_owned(), login.to_setting())));
+            settings.insert(JAAS.to_owned(), login.to_setting());
             settings.insert("sasl.mechanism".to_owned(), mechanism.to_owned());
         }
         let failed = |why| format!("connections to the listener {listener} of other nodes: {why}");

@@ -11,6 +11,9 @@ pub mod kafka_settings;
 mod limits;
 mod listener_security;
 pub(crate) mod listeners;
+mod oauth;
+#[cfg(test)]
+mod oauth_tests;
 pub(crate) mod observability;
 mod roles;
 mod settings;
@@ -23,6 +26,7 @@ mod values;
 pub use config::{Config, DeadLetterTopics, PinThreads, ShadowOf, TailShared};
 pub use environment::{Environment, mounted_config_file};
 pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
+pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};

@@ -173,7 +173,8 @@ settings! {
 
     ["Authentication"]
     "sasl.enabled.mechanisms" = "", Text("NAME[,...]"),
-    "SASL mechanisms with which clients may authenticate: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.";
+    "SASL mechanisms with which clients may authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or \
+     OAUTHBEARER.";
     "sasl.jaas.config" = "", Secret("LINE"),
     "JAAS entry with the PLAIN users (user_alice=\"PASSWORD\") and this node's credentials for \
      other nodes (username and password). It is usually set as \
@@ -191,12 +192,51 @@ settings! {
     "sasl.mechanism.controller.protocol" = "", Text("NAME"),
     "SASL mechanism for connections to controllers.";
     "connections.max.reauth.ms" = "0", Long("MS", 0, MAX),
-    "Time after which a SASL connection must reauthenticate. 0 disables reauthentication.";
+    "Time after which a SASL connection must reauthenticate. With 0, only the expiry of an \
+     OAUTHBEARER token ends a session.";
     "connection.failed.authentication.delay.ms" = "100", Int("MS", 0, 10_000),
     "Delay before the broker responds to a failed authentication.";
     "weir.close.connections.of.deleted.users" = "true", Flag,
     "Whether the broker closes the connections that authenticated with a SCRAM credential when \
      that credential is deleted. Kafka leaves them open.";
+
+    ["OAuth"]
+    "sasl.oauthbearer.jwks.endpoint.url" = "", Text("URL"),
+    "The identity provider's key set (https:, http: or file:), against which OAUTHBEARER tokens \
+     are verified. The prefix listener.name.NAME.oauthbearer. applies an OAuth setting to one \
+     listener.";
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms" = "3600000", Long("MS", 0, MAX),
+    "Time between scheduled fetches of the key set. A file is read at least every 5 seconds.";
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms" = "100", Long("MS", 0, MAX),
+    "Pause after a failed fetch of the key set. It doubles with each further failure.";
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms" = "10000", Long("MS", 0, MAX),
+    "The longest pause between failed fetches of the key set.";
+    "sasl.oauthbearer.expected.audience" = "", Text("NAME[,...]"),
+    "Audiences of which a token's aud claim must name at least one.";
+    "sasl.oauthbearer.expected.issuer" = "", Text("ISSUER"),
+    "The exact value that a token's iss claim must have.";
+    "sasl.oauthbearer.allow.unverified.audience" = "false", Flag,
+    "Whether the expected audience may be empty, so that tokens for any service are accepted.";
+    "sasl.oauthbearer.allow.unverified.issuer" = "false", Flag,
+    "Whether the expected issuer may be empty, so that the iss claim is not checked.";
+    "sasl.oauthbearer.clock.skew.seconds" = "30", Int("SECONDS", 0, INT_MAX),
+    "Tolerance for a token's exp and nbf claims.";
+    "sasl.oauthbearer.sub.claim.name" = "sub", Text("CLAIM"),
+    "Claim that holds the user name of the principal.";
+    "sasl.oauthbearer.scope.claim.name" = "scope", Text("CLAIM"),
+    "Claim that holds the scopes. A list in it may contain only strings. Scopes do not affect \
+     authorization.";
+    "sasl.oauthbearer.token.endpoint.url" = "", Text("URL"),
+    "The token endpoint (https: or http:) or token file (file:) from which this node gets its \
+     token for other nodes.";
+    "sasl.oauthbearer.client.credentials.client.id" = "", Text("ID"),
+    "This node's client ID at the token endpoint. The default is the JAAS option clientId.";
+    "sasl.oauthbearer.client.credentials.client.secret" = "", Secret("SECRET"),
+    "This node's client secret. The default is the JAAS option clientSecret.";
+    "sasl.oauthbearer.scope" = "", Text("SCOPE"),
+    "Scope that this node requests for its token. The default is the JAAS option scope.";
+    "sasl.oauthbearer.header.urlencode" = "false", Flag,
+    "Whether the client ID and secret are URL-encoded in the request for a token.";
 
     ["Authorization"]
     "authorizer.class.name" = "", Text("CLASS"),

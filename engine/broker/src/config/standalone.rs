@@ -87,7 +87,11 @@ impl Values {
         let principal = match protocol {
             Protocol::Plaintext => ANONYMOUS.to_owned(),
             Protocol::Ssl => return None,
-            _ => self.client_security(&name, protocol, TO_CONTROLLERS).ok()?.principal(),
+            _ => {
+                let security = self.client_security(&name, protocol, TO_CONTROLLERS).ok()?;
+                // Only the identity provider knows the subject of a token.
+                (!security.uses_tokens()).then(|| security.principal())?
+            }
         };
         let guard = self.guard().ok()??;
         (!guard.allows_if_no_acl && !guard.super_users.contains(&principal)).then(|| {

@@ -44,6 +44,22 @@ const BUILT_IN_HANDLERS: [&str; 3] = [
     "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
     "org.apache.kafka.common.security.authenticator.SaslClientCallbackHandler",
 ];
+/// Kafka's own OAuth classes, whose behavior is built in, with the setting that may name them.
+const BUILT_IN_OAUTH_CLASSES: [(&str, &str); 9] = [
+    ("sasl.server.callback.handler.class", "OAuthBearerValidatorCallbackHandler"),
+    ("sasl.server.callback.handler.class", "secured.OAuthBearerValidatorCallbackHandler"),
+    ("sasl.login.callback.handler.class", "OAuthBearerLoginCallbackHandler"),
+    ("sasl.login.callback.handler.class", "secured.OAuthBearerLoginCallbackHandler"),
+    ("sasl.client.callback.handler.class", "internals.OAuthBearerSaslClientCallbackHandler"),
+    ("sasl.login.class", "internals.OAuthBearerRefreshingLogin"),
+    ("sasl.oauthbearer.jwt.validator.class", "BrokerJwtValidator"),
+    ("sasl.oauthbearer.jwt.retriever.class", "ClientCredentialsJwtRetriever"),
+    ("sasl.oauthbearer.jwt.retriever.class", "FileJwtRetriever"),
+];
+const OAUTH_PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
+const OAUTH_CLASS_REMEDY: &str = "Weir validates only signed JWTs, and cannot load Java plug-ins; \
+    remove the setting, and set sasl.oauthbearer.jwks.endpoint.url to validate tokens or \
+    sasl.oauthbearer.token.endpoint.url to obtain them.";
 
 /// One setting as it was given.
 pub(super) struct Entry {
@@ -110,8 +126,13 @@ impl Values {
                 value.to_owned()
             }
             (None, Some(kafka)) => {
-                let reason = kafka.reason;
+                let is_oauth_class = base.starts_with("sasl.")
+                    && base.ends_with(".class")
+                    && [name, value].iter().any(|text| text.to_lowercase().contains("oauth"));
+                let reason = if is_oauth_class { OAUTH_CLASS_REMEDY } else { kafka.reason };
+                let class = value.strip_prefix(OAUTH_PACKAGE).unwrap_or_default();
                 match kafka.class {
+                    _ if BUILT_IN_OAUTH_CLASSES.contains(&(base, class)) => {}
                     _ if kafka.is_default(value) || BUILT_IN_HANDLERS.contains(&value) => {}
                     Class::Refused => return Err(format!("{name} is not supported. {reason}")),
                     Class::Noted => self.warn(format!("{origin}{name} has no effect. {reason}")),

@@ -183,6 +183,17 @@ pub const METRICS: &[Metric] = &[
         "listener",
         "Time until the first certificate in the listener's chain expires; negative afterwards.",
     ),
+    gauge("weir_oauth_keys", "listener", "Keys with which the listener verifies OAuth tokens."),
+    counter(
+        "weir_oauth_key_fetches_total",
+        "listener",
+        "Fetches of the listener's OAuth key set, including failed ones.",
+    ),
+    counter(
+        "weir_oauth_key_fetch_failures_total",
+        "listener",
+        "Fetches of the listener's OAuth key set that failed or returned no usable key.",
+    ),
     // Partitions and replication.
     gauge("weir_partitions", "", "Replicas that are assigned to this broker."),
     gauge("weir_partitions_led", "", "Partitions that this broker leads (Kafka's LeaderCount)."),

@@ -1,4 +1,4 @@
-//! Failed authentications, denied requests and certificate expiry of all listeners of a node.
+//! Failed authentications, denied requests, certificate expiry and OAuth keys of a node's listeners.
 
 use crate::observe::audit;
 use crate::observe::metrics::put_header;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use transport::authenticator::Attempt;
 use transport::listener_security::ListenerSecurity;
+use transport::token_validator::TokenValidator;
 use wire::ApiKey;
 
 /// The name and security of a listener.
@@ -77,6 +78,20 @@ impl SecurityCounts {
                 let (name, left) = (super::metrics::label(name), expiry - clock::unix_ms() / 1000);
                 let _ =
                     writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
+            }
+        }
+        let of_oauth: [(&str, fn(&TokenValidator) -> u64); 3] = [
+            ("weir_oauth_keys", |validator| validator.keys().ids().len() as u64),
+            ("weir_oauth_key_fetches_total", TokenValidator::fetches),
+            ("weir_oauth_key_fetch_failures_total", TokenValidator::failed_fetches),
+        ];
+        for (metric, value_of) in of_oauth {
+            put_header(out, metric);
+            for ((name, security), _) in &all {
+                if let Some(validator) = security.token_validator() {
+                    let (name, value) = (super::metrics::label(name), value_of(validator));
+                    let _ = writeln!(out, "{metric}{{listener=\"{name}\"}} {value}");
+                }
             }
         }
     }

@@ -180,10 +180,13 @@ impl ReplicaFetcher {
         loop {
             let is_there =
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
-            if !is_there || self.shard.stopping.get() || self.connection.is_due_for_renewal() {
-                return "the source's address changed, reauthentication is due, or this broker is \
-                     stopping"
-                    .to_owned();
+            if !is_there || self.shard.stopping.get() {
+                return "the source's address changed, or this broker is stopping".to_owned();
+            }
+            if let Some(renewal) = self.connection.renew_session()
+                && let Err(why) = renewal.await
+            {
+                return why;
             }
             let on_silence = || forget_lags(&shard, &view, broker);
             if let Err(why) = source_view::or_silence(&shard, pin!(self.fetch()), on_silence).await

@@ -326,6 +326,9 @@ where
     /// # Errors
     /// Nobody has logged in.
     async fn passes(&mut self, payload: &SharedBytes) -> Result<bool, String> {
+        if let Some(pause) = self.login.pause_before(payload) {
+            pause.await;
+        }
         let image = self.shard.image();
         let credential = |hash, user: &str| image.secured.credential(hash, user).cloned();
         let turn = self.login.on_frame(payload, credential);

@@ -23,6 +23,7 @@ const MEMORY_DIR: &str = "/dev/shm";
 const SCARCE_MEMORY_BYTES: usize = 512 * 1024 * 1024;
 pub(crate) const CONTROLLER_THREAD: &str = "weir-controller";
 pub(crate) const METRICS_THREAD: &str = "weir-metrics";
+pub(crate) const OAUTH_THREAD: &str = "weir-oauth";
 
 /// The name of the thread of a shard. Shard 0 runs on the main thread.
 pub(crate) fn shard_thread(shard: usize) -> String {
@@ -67,6 +68,7 @@ impl HostResources {
         let mut names: Vec<_> = (1..shards).map(|one| (shard_thread(one), cpu_of(one))).collect();
         names.extend(config.controller.as_ref().map(|_| (CONTROLLER_THREAD.to_owned(), None)));
         names.extend(config.metrics_listen.map(|_| (METRICS_THREAD.to_owned(), None)));
+        names.extend(config.uses_oauth().then(|| (OAUTH_THREAD.to_owned(), None)));
         io_backend::choose(config.io);
         let reserved = Threads::reserve(&names);
         let (runtime, threads) = reserved.map_err(|error| explain(&error, config.io, shards))?;

@@ -33,8 +33,12 @@ pub(super) fn record(
 ) {
     let (listener, failure) = match turn {
         Ok(Turn::Passes) => return,
-        Ok(Turn::Answered(_)) => (usize::from(listener), None),
-        Ok(Turn::Refused(_, reason)) | Err(reason) => (usize::from(listener), Some(reason)),
+        Ok(Turn::Answered(_)) => (usize::from(listener), login.rejection()),
+        // The first step of the rejection has been reported.
+        _ if login.rejection().is_some() => (usize::from(listener), None),
+        Ok(Turn::Refused(_, reason)) | Err(reason) => {
+            (usize::from(listener), Some(reason.as_str()))
+        }
     };
     // The unframed SASL messages that follow a handshake of version 0 count as SaslAuthenticate.
     let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());

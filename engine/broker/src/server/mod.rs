@@ -15,6 +15,7 @@ pub(crate) mod log_cleaner;
 mod logins;
 mod lost_tail;
 mod monitor;
+mod oauth_refresh;
 mod reload;
 mod revocation;
 mod run;

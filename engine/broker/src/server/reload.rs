@@ -17,17 +17,7 @@ impl TlsUsers {
     pub(super) fn of(config: &Config) -> Self {
         let listeners = config.served_listeners();
         let listeners = listeners.map(|(one, security)| (one.name.clone(), security.clone()));
-        let (member, controller, shadow) =
-            (config.member.as_ref(), config.controller.as_ref(), config.shadow.as_ref());
-        let clients = [
-            ("broker-to-broker", member.map(|one| &one.to_brokers)),
-            ("broker-to-controller", member.map(|one| &one.to_controllers)),
-            ("controller-to-controller", controller.map(|one| &one.to_controllers)),
-            ("shadow-to-broker", shadow.map(|one| &one.security)),
-            ("shadow-to-controller", shadow.map(|one| &one.controller_security)),
-        ];
-        let clients = clients.into_iter().filter_map(|(name, one)| Some((name, Arc::clone(one?))));
-        Self { listeners: listeners.collect(), clients: clients.collect() }
+        Self { listeners: listeners.collect(), clients: config.clients() }
     }
 
     fn reload(&self) {

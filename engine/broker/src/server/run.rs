@@ -37,6 +37,7 @@ use crate::server::log_cleaner;
 use crate::server::lost_tail;
 use crate::server::monitor::status::Phase;
 use crate::server::monitor::thread::Monitor;
+use crate::server::oauth_refresh::OauthRefresh;
 use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
@@ -121,10 +122,12 @@ async fn serve_until(
     }
     let (seats, guest) = mesh_with_guest(means.shards);
     let monitor = Monitor::start(&config, means.shards, guest, &mut means.threads).await?;
+    let oauth = OauthRefresh::start(&config, &mut means.threads)?;
     let served = match config.controller.is_some() && config.member.is_none() {
         true => serve_controller(config.into(), &mut means.threads, &monitor, stop, ready).await,
         false => serve_broker(config, means, seats, &monitor, stop, ready).await,
     };
+    oauth.stop().await;
     monitor.stop().await;
     served
 }

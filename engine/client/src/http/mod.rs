@@ -58,6 +58,7 @@ pub struct HttpRequest {
     /// The content type and the content of a POST request.
     body: Option<(&'static str, String)>,
     timeout: Duration,
+    retries_max: u32,
     /// Whether the server may have been sent a secret, which its error text could repeat.
     has_secret: bool,
 }
@@ -78,7 +79,14 @@ impl HttpRequest {
     pub fn get(url: &str) -> Result<Self, String> {
         let (url, authorization) = Url::parse(url)?;
         let has_secret = authorization.is_some() || !url.query.is_empty();
-        Ok(Self { url, authorization, body: None, timeout: TIMEOUT, has_secret })
+        Ok(Self {
+            url,
+            authorization,
+            body: None,
+            timeout: TIMEOUT,
+            retries_max: RETRIES_MAX,
+            has_secret,
+        })
     }
 
     /// A POST request to such a URL.
@@ -108,6 +116,11 @@ impl HttpRequest {
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// For a caller that has its own backoff.
+    pub(crate) fn without_retries(self) -> Self {
+        Self { retries_max: 0, ..self }
     }
 
     pub(crate) fn authorization(self, header: String) -> Self {
@@ -144,7 +157,7 @@ impl HttpRequest {
             };
             let pause = retry_after.unwrap_or_default().max(BACKOFF_FIRST * (1 << retries));
             retries += 1;
-            if retries > RETRIES_MAX || clock::now() + pause >= until {
+            if retries > self.retries_max || clock::now() + pause >= until {
                 return Err(why);
             }
             timer::sleep(pause).await;

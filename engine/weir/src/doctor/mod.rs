@@ -11,6 +11,7 @@ mod directories;
 mod job;
 mod machine;
 mod network;
+mod oauth;
 mod procfs;
 mod report;
 mod settings;
@@ -170,6 +171,16 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
     }
     let on_timeout = timed_out("certificate", "reading a keystore", "check its file");
     jobs.push(start(on_timeout, network::check_certificates));
+    for key_set in config.key_sets.iter().cloned() {
+        let what = format!("listener {}: fetching the key set", key_set.listener);
+        let checks = async move |found: &Findings| found.add(oauth::key_set(&key_set).await);
+        jobs.push(Job::of_checks(timed_out(oauth::KEYS, &what, oauth::KEYS_REMEDY), checks));
+    }
+    for (name, security) in config.token_clients() {
+        let what = format!("{name}: the request for a token");
+        let checks = async move |found: &Findings| found.add(oauth::token(name, &security).await);
+        jobs.push(Job::of_checks(timed_out(oauth::TOKEN, &what, oauth::TOKEN_REMEDY), checks));
+    }
     if wants_metrics {
         let config = Arc::clone(config);
         let fetch =

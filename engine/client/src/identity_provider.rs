@@ -1,0 +1,129 @@
+//! Reaches an OAuth identity provider: its TLS settings, its `file:` URLs and its key set.
+
+use crate::blocking::on_thread;
+use crate::http::HttpRequest;
+use auth::jaas::Login;
+use auth::oauth::{KEY_SET_BYTES_MAX, KeySet};
+use model::text::redacted;
+use percent_encoding::percent_decode_str;
+use properties::system_property;
+use rustls::ClientConfig;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use transport::Reloadable;
+use transport::tls::client_config;
+
+const FILE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The TLS settings for the provider, which Kafka takes from the `ssl.*` options of the JAAS entry,
+/// or else from the JVM. An empty result means the system's truststore.
+pub(crate) fn tls_settings(login: &Login) -> BTreeMap<String, String> {
+    let mut settings = login.options.clone();
+    settings.retain(|name, _| name.starts_with("ssl."));
+    if !settings.keys().any(|name| name.starts_with("ssl.truststore."))
+        && let Some(location) = system_property("javax.net.ssl.trustStore")
+    {
+        let password = system_property("javax.net.ssl.trustStorePassword");
+        settings.insert("ssl.truststore.location".to_owned(), location);
+        settings.extend(password.map(|word| ("ssl.truststore.password".to_owned(), word)));
+    }
+    settings
+}
+
+/// The path of a `file:` URL.
+pub(crate) fn file_of(url: &str) -> Option<PathBuf> {
+    let (_, path) =
+        url.split_once(':').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("file"))?;
+    let path = path.strip_prefix("//").unwrap_or(path);
+    Some(percent_decode_str(path).decode_utf8_lossy().as_ref().into())
+}
+
+fn read_small_file(path: &Path) -> Result<String, String> {
+    let metadata = std::fs::metadata(path).map_err(|error| error.to_string())?;
+    if !metadata.is_file() || metadata.len() > KEY_SET_BYTES_MAX as u64 {
+        return Err("the path is not a regular file of at most 1 MiB".to_owned());
+    }
+    std::fs::read_to_string(path).map_err(|error| error.to_string())
+}
+
+/// Reads a token or a key set without blocking the calling thread.
+pub(crate) async fn read_file(path: &Path) -> Result<String, String> {
+    let path = path.to_owned();
+    let read = on_thread("oauth-file", FILE_TIMEOUT, move || read_small_file(&path)).await?;
+    read.ok_or("reading the file timed out")?
+}
+
+/// The place from which a listener gets its key set.
+pub struct KeySetSource {
+    url: String,
+    location: Location,
+}
+
+enum Location {
+    File(PathBuf),
+    Http(HttpRequest, Option<Box<Reloadable<ClientConfig>>>),
+}
+
+impl KeySetSource {
+    /// Checks the URL and the TLS options of the listener's JAAS entry. A file must be usable now,
+    /// whereas a server may be down.
+    ///
+    /// # Errors
+    /// The message names the cause and the remedy.
+    pub fn new(url: &str, login: &Login) -> Result<Self, String> {
+        let scheme = url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        let location = match (file_of(url), scheme.as_deref()) {
+            (Some(path), _) => {
+                read_small_file(&path).and_then(|text| KeySet::parse(&text)).map_err(|why| {
+                    format!("{}: {why}; name a file with the provider's key set", path.display())
+                })?;
+                Location::File(path)
+            }
+            (None, Some(scheme @ ("http" | "https"))) => {
+                let tls = || Reloadable::new(&tls_settings(login), client_config).map(Box::new);
+                let tls = (scheme == "https").then(tls).transpose()?;
+                Location::Http(HttpRequest::get(url)?.without_retries(), tls)
+            }
+            _ => return Err("the URL must start with https://, http:// or file:".to_owned()),
+        };
+        Ok(Self { url: redacted(url), location })
+    }
+
+    /// The URL without its secrets.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Whether the key set is a local file.
+    #[must_use]
+    pub fn is_file(&self) -> bool {
+        matches!(self.location, Location::File(_))
+    }
+
+    /// Fetches the key set once.
+    ///
+    /// # Errors
+    /// The source is unreachable, or has no usable key.
+    pub async fn fetch(&self) -> Result<KeySet, String> {
+        let text = match &self.location {
+            Location::File(path) => read_file(path).await?,
+            Location::Http(request, tls) => {
+                let tls = tls.as_ref().map(|tls| tls.now(|_| ()));
+                request.clone().send_with(tls).await.map_err(with_jaas_remedy)?
+            }
+        };
+        KeySet::parse(&text)
+    }
+}
+
+/// Whether a request failed because the truststore lacks the server's CA.
+pub(crate) fn is_untrusted(why: &str) -> bool {
+    why.ends_with(crate::reach::TRUSTSTORE_REMEDY)
+}
+
+/// Says where the truststore of a provider is set, which differs from that of a broker.
+pub(crate) fn with_jaas_remedy(why: String) -> String {
+    if is_untrusted(&why) { why + ", as an option in sasl.jaas.config" } else { why }
+}

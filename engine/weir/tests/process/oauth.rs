@@ -1,0 +1,263 @@
+//! OAUTHBEARER on one broker: rejections, sessions, key rotation and outages of the provider.
+
+use crate::common::logged::{Logged, WEIR, temporary};
+use crate::common::{Client, batch, fetch_all, free_port, weir};
+use crate::oauth_provider::*;
+use serde_json::json;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+use wire::ApiKey;
+use wire::messages::*;
+
+const SASL_AUTHENTICATION_FAILED: i16 = 58;
+
+/// The arguments of a node whose only listener requires a token from this key set.
+fn arguments(dir: &Path, url: &str, more: &str) -> Vec<String> {
+    let text = format!(
+        "log.dirs={}/data\nlisteners=SSO://127.0.0.1:0\nweir.metrics.listen=127.0.0.1:0\n\
+         weir.shards=2\nweir.tail.shared=none\nweir.log.level=debug\n\
+         listener.security.protocol.map=SSO:SASL_PLAINTEXT\nsasl.enabled.mechanisms=OAUTHBEARER\n\
+         connection.failed.authentication.delay.ms=1\nsasl.oauthbearer.jwks.endpoint.url={url}\n\
+         sasl.oauthbearer.expected.audience=kafka,weir\nsasl.oauthbearer.expected.issuer=idp\n{more}",
+        dir.display()
+    );
+    let file = dir.join("server.properties");
+    std::fs::write(&file, text).unwrap();
+    vec!["--config".to_owned(), file.display().to_string()]
+}
+
+fn start(dir: &Path, url: &str, more: &str) -> Logged {
+    let mut command = weir(&[]);
+    command.args(arguments(dir, url, more));
+    Logged::start(command)
+}
+
+fn metric(broker: &Logged, name: &str) -> u64 {
+    let (page, prefix) = (broker.metrics(), format!("{name}{{listener=\"SSO\"}} "));
+    assert_has_no_secret(&page);
+    page.lines().find_map(|line| line.strip_prefix(&prefix)).expect(name).parse().unwrap()
+}
+
+fn accepts(broker: &Logged, key: &Key) -> bool {
+    authenticate(&mut broker.client(), &key.sign(json!({}))).is_ok()
+}
+
+fn is_served(client: &mut Client) -> bool {
+    let frame = client.frame(ApiKey::Metadata, 9, |out| MetadataRequest::default().encode(out, 9));
+    client.send(&frame);
+    client.receive().is_some()
+}
+
+fn exchange_unframed(client: &mut Client, message: &[u8]) -> Option<Vec<u8>> {
+    client.send(&[&(message.len() as u32).to_be_bytes(), message].concat());
+    client.receive()
+}
+
+#[test]
+fn invalid_tokens_get_kafkas_error_and_never_appear_in_any_output() {
+    let (dir, provider) = (temporary(), Provider::start());
+    let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
+    let (key, valid) = (provider.key(), provider.key().sign(json!({})));
+    let payload = valid.split('.').nth(1).unwrap();
+    let invalid = [
+        (key.sign(json!({"exp": now_s() - 60.0})), "the token expired"),
+        (key.sign(json!({"aud": "billing"})), "aud claim (billing) does not match"),
+        (key.sign(json!({"iss": "other"})), "iss claim (other) does not match"),
+        (Key::new("first").sign(json!({})), "signature is invalid"),
+        (format!("{}.{payload}.", encode("{\"alg\":\"none\"}")), "the token is unsigned"),
+    ];
+    for (token, reason) in &invalid {
+        let result = authenticate(&mut broker.client(), token);
+        assert_eq!(result, Err(SASL_AUTHENTICATION_FAILED), "{reason}");
+    }
+    // After a handshake of version 0 the messages have no request around them, and no error code.
+    let mut old = broker.client();
+    handshake(&mut old, 0);
+    assert!(exchange_unframed(&mut old, &bearer(&invalid[0].0)).unwrap().starts_with(b"{\"status"));
+    assert_eq!(exchange_unframed(&mut old, &[1]), None);
+    let mut old = broker.client();
+    handshake(&mut old, 0);
+    assert_eq!(exchange_unframed(&mut old, &bearer(&valid)), Some(Vec::new()));
+    assert!(is_served(&mut old));
+    for message in [valid.clone(), format!("n,a=bob,\x01auth=Bearer {valid}\x01\x01")] {
+        let mut client = broker.client();
+        handshake(&mut client, 1);
+        let request = SaslAuthenticateRequest { auth_bytes: message.into_bytes() };
+        let response: SaslAuthenticateResponse = client.ask(&request, 2);
+        assert_eq!(response.error_code, SASL_AUTHENTICATION_FAILED);
+        assert_has_no_secret(&response.error_message.unwrap());
+    }
+    assert_eq!(metric(&broker, "weir_logins_failed_total"), 8, "each failure counts once");
+    // The command line client, with a token file.
+    let (file, token_file) = (dir.path().join("client"), dir.path().join("token"));
+    let properties = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                      sasl.oauthbearer.token.endpoint.url=file://";
+    std::fs::write(&file, format!("{properties}{}", token_file.display())).unwrap();
+    for (token, is_valid) in [(&valid, true), (&invalid[1].0, false)] {
+        std::fs::write(&token_file, token).unwrap();
+        let config = format!("--command-config={}", file.display());
+        let (is_done, output) = run(&["topic", "list", "-b", &broker.address, &config]);
+        assert_eq!((is_done, output.contains("invalid_token")), (is_valid, !is_valid), "{output}");
+    }
+    let log = broker.stop();
+    assert_has_no_secret(&log);
+    for (token, reason) in &invalid {
+        let signature = token.rsplit('.').next().filter(|signature| !signature.is_empty());
+        assert!(log.contains(reason) && signature.is_none_or(|one| !log.contains(one)), "{log}");
+    }
+    assert!(log.contains("principal=User:alice mechanism=OAUTHBEARER"), "{log}");
+}
+
+#[test]
+fn a_session_ends_with_its_token_unless_the_same_user_reauthenticates() {
+    let (dir, provider) = (temporary(), Provider::start());
+    let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
+    let (key, mut clients) = (provider.key(), [(); 4].map(|()| broker.client()));
+    assert!(accepts(&broker, &key));
+    let mut longest_ms = 0;
+    for client in &mut clients {
+        let lifetime_ms = authenticate(client, &key.sign(json!({"exp": now_s() + 1.5}))).unwrap();
+        // On a stalled machine, only the clock skew admits the token.
+        assert!((1..=30_000).contains(&lifetime_ms), "{lifetime_ms}");
+        longest_ms = longest_ms.max(lifetime_ms);
+    }
+    let [renewing, lapsing, changing, rejected] = &mut clients;
+    assert!(authenticate(renewing, &key.sign(json!({}))).unwrap() > 3_000_000);
+    let of_bob = key.sign(json!({"sub": "bob"}));
+    assert_eq!(authenticate(changing, &of_bob), Err(SASL_AUTHENTICATION_FAILED));
+    handshake(rejected, 1);
+    let _: SaslAuthenticateResponse =
+        rejected.ask(&SaslAuthenticateRequest { auth_bytes: bearer("opaque") }, 2);
+    assert!(!is_served(rejected), "a client cannot ignore a rejection");
+    std::thread::sleep(Duration::from_millis(longest_ms as u64 + 10));
+    assert!(is_served(renewing) && !is_served(lapsing));
+    let started = Instant::now();
+    for _ in 0..2 {
+        authenticate(renewing, &key.sign(json!({}))).unwrap();
+    }
+    assert!(started.elapsed() >= Duration::from_secs(1), "re-authentication is paced");
+}
+
+#[test]
+fn a_new_key_works_at_once_and_unknown_keys_do_not_flood_the_provider() {
+    let (dir, provider) = (temporary(), Provider::start());
+    let broker = start(dir.path(), &format!("{}/keys", provider.url), "");
+    assert!(accepts(&broker, &provider.key()));
+    let started = Instant::now();
+    provider.state().keys.push(Key::new("second"));
+    assert!(accepts(&broker, &provider.key()), "the first token of a new key is accepted");
+    std::thread::scope(|scope| {
+        for number in 0..50 {
+            let (broker, key) = (&broker, Key::new(&format!("unknown-{number}")));
+            scope.spawn(move || assert!(!accepts(broker, &key)));
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert!(accepts(&broker, &provider.key()));
+    });
+    let requests = provider.state().key_requests as u64;
+    assert!(requests <= 3 + started.elapsed().as_secs() / 5, "{requests} requests");
+    assert_eq!(metric(&broker, "weir_oauth_keys"), 2);
+}
+
+#[test]
+fn the_last_good_keys_outlast_an_outage_and_a_removed_key_stops_working() {
+    let (dir, provider) = (temporary(), Provider::start());
+    provider.state().fault = Some((503, "starting"));
+    let often = "sasl.oauthbearer.jwks.endpoint.refresh.ms=100\n\
+                 sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms=100";
+    let broker = start(dir.path(), &format!("{}/keys", provider.url), often);
+    let first = provider.key();
+    assert!(!accepts(&broker, &first));
+    provider.state().fault = None;
+    until("the broker has keys", || metric(&broker, "weir_oauth_keys") == 1);
+    for fault in [(500, ""), (200, "<html>"), (200, "{\"keys\":[]}")] {
+        provider.state().fault = Some(fault);
+        let failures = || metric(&broker, "weir_oauth_key_fetch_failures_total");
+        let before = failures();
+        until("fetches fail", || failures() >= before + 2);
+        assert!(accepts(&broker, &first), "{fault:?}");
+    }
+    provider.state().keys = vec![Key::new("second")];
+    provider.state().fault = None;
+    until("the removed key is rejected", || !accepts(&broker, &first));
+    assert!(accepts(&broker, &provider.key()));
+    let log = broker.stop();
+    assert!(log.contains("key set failed") && log.contains("key_ids=second"), "{log}");
+}
+
+#[test]
+fn variables_configure_a_key_file_that_can_be_replaced() {
+    let (dir, old, new) = (temporary(), Key::new("old"), Key::new("new"));
+    let file = dir.path().join("keys.json");
+    std::fs::write(&file, key_set(std::slice::from_ref(&old))).unwrap();
+    let mut command = Command::new(WEIR);
+    command.args(["serve", "--from-env", "--weir.metrics.listen=127.0.0.1:0", "--log.dirs"]);
+    command.arg(dir.path().join("data")).args(["--weir.tail.shared=none", "--weir.shards=1"]);
+    command.env("KAFKA_LISTENERS", format!("MY_SSO://127.0.0.1:{}", free_port()));
+    command.env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "MY_SSO:SASL_PLAINTEXT");
+    command.env("KAFKA_SASL_ENABLED_MECHANISMS", "OAUTHBEARER");
+    command.env("KAFKA_SASL_OAUTHBEARER_EXPECTED_AUDIENCE", "weir");
+    command.env("KAFKA_LISTENER_NAME_MY_SSO_SASL_OAUTHBEARER_EXPECTED_ISSUER", "idp");
+    for (name, value) in [
+        ("SASL_OAUTHBEARER_JWKS_ENDPOINT_URL", format!("file:{}", file.display())),
+        ("SASL_OAUTHBEARER_SUB_CLAIM_NAME", "azp".to_owned()),
+        ("SASL_JAAS_CONFIG", format!("{PACKAGE}.OAuthBearerLoginModule required;")),
+        (
+            "SASL_SERVER_CALLBACK_HANDLER_CLASS",
+            format!("{PACKAGE}.OAuthBearerValidatorCallbackHandler"),
+        ),
+        ("CONNECTIONS_MAX_REAUTH_MS", "600000".to_owned()),
+    ] {
+        command.env(format!("KAFKA_LISTENER_NAME_MY_SSO_OAUTHBEARER_{name}"), value);
+    }
+    let broker = Logged::start(command);
+    let result = |key: &Key| authenticate(&mut broker.client(), &key.sign(json!({"azp": "shop"})));
+    assert_eq!(result(&old), Ok(600_000));
+    assert!(!accepts(&broker, &old), "the token lacks the claim azp");
+    std::fs::write(&file, key_set(std::slice::from_ref(&new))).unwrap();
+    assert_eq!((result(&new), result(&old)), (Ok(600_000), Err(SASL_AUTHENTICATION_FAILED)));
+}
+
+#[test]
+fn doctor_reports_an_unusable_key_set() {
+    let (dir, provider) = (temporary(), Provider::start());
+    let line = |url: &str, check: &str| {
+        let node = arguments(dir.path(), url, "");
+        let (_, output) = run(&["doctor", "--timeout", "60s", &node[0], &node[1]]);
+        let line = output.lines().find(|line| line.split_whitespace().nth(1) == Some(check));
+        line.unwrap_or_else(|| panic!("{output}")).to_owned()
+    };
+    let url = format!("{}/keys", provider.url);
+    assert!(line(&url, "oauth.keys").starts_with("ok"));
+    provider.state().fault = Some((200, "{\"jwks_uri\":\"elsewhere\"}"));
+    let failure = line(&url, "oauth.keys");
+    assert!(failure.starts_with("fail") && failure.contains("jwks_uri"), "{failure}");
+    let failure = line(&format!("file:{}/server.properties", dir.path().display()), "settings");
+    assert!(failure.starts_with("fail") && failure.contains("not a JSON Web Key Set"), "{failure}");
+}
+
+#[test]
+fn a_shadow_keeps_its_connection_while_its_tokens_expire() {
+    let (dir, provider) = (temporary(), Provider::start());
+    provider.state().lifetime_s = 3.0;
+    let source = start(dir.path(), &format!("{}/keys", provider.url), "");
+    let mut producer = source.client();
+    authenticate(&mut producer, &provider.key().sign(json!({}))).unwrap();
+    producer.create("t", 1);
+    let config = provider.client_file(dir.path(), "shadow");
+    let of = ["--weir.shadow.of", &source.address, "--weir.shadow.command.config"];
+    let args = [&of[..], &[config.to_str().unwrap(), "--weir.shards=1"]].concat();
+    let shadow =
+        Logged::start(crate::common::logged::serve(&[], &dir.path().join("shadow"), &args));
+    for round in 1..=3 {
+        until("the shadow has a new token", || provider.state().tokens_issued >= round);
+        assert_eq!(producer.produce("t", -1, &batch(1, 10)).unwrap().0, 0);
+        until("the record is replicated", || {
+            fetch_all(&mut shadow.client(), 0, 0).0.len() == round
+        });
+    }
+    let log = shadow.stop();
+    assert!(!log.contains("reconnecting"), "{log}");
+    assert_has_no_secret(&log);
+}
