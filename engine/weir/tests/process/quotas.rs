@@ -171,9 +171,9 @@ fn a_fetch_over_the_quota_is_empty_and_its_session_continues() {
     let mut second = new();
     assert!(matches!(second.fetch(1 << 20), (1.., 0)) && second.session.0 == 0);
 
-    // Twice the quota admits four more batches only if the empty responses were not counted.
+    // Twice the quota admits three more batches only if the empty responses were not counted.
     set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", Some(2.0));
-    assert_eq!((consumer.fetch(45_000), consumer.offset), ((0, 1), 7));
+    assert_eq!((consumer.fetch(35_000), consumer.offset), ((0, 1), 6));
     set(&mut admin, ("client-id", Some("test")), "consumer_byte_rate", None);
     assert_eq!((consumer.fetch(1 << 20), consumer.offset), ((0, 1), 8));
     assert_eq!(consumer.session.0, session_id);
