@@ -73,6 +73,7 @@ impl Part {
                 Xtask(&["compat", "java-groups"], JAVA),
                 Xtask(&["compat", "mixed"], JAVA),
                 Xtask(&["compat", "secure"], JAVA),
+                Xtask(&["compat", "oauth"], JAVA),
                 Xtask(&["configurations", "--kafka"], JAVA),
                 Xtask(&["differential"], JAVA),
                 Xtask(&["fidelity", "--java"], JAVA),

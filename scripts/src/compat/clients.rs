@@ -33,11 +33,13 @@ pub(crate) fn run() -> Done {
     let result = rounds(&data, &clients, has_kcat);
     let _ = std::fs::remove_dir_all(&data);
     let secured = crate::compat::security::run_on_weir_if_possible(&mut skipped);
+    let oauth = crate::compat::oauth::run_librdkafka_if_possible(&mut skipped);
     for skip in &skipped {
         println!("    skipped: {skip}");
     }
     result?;
     secured?;
+    oauth?;
     let ran = clients.len() + usize::from(has_kcat);
     println!("    compat: {ran} clients passed, {} skipped", skipped.len());
     crate::compat::exactly_once::run(8, 1)

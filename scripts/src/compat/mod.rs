@@ -12,6 +12,7 @@ pub(crate) mod java_suites;
 pub(crate) mod java_tools;
 pub(crate) mod librdkafka_client;
 pub(crate) mod mixed_cluster;
+pub(crate) mod oauth;
 pub(crate) mod operations;
 pub(crate) mod quotas;
 pub(crate) mod secured_cluster;

@@ -41,7 +41,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The suites, by name.
-pub(crate) const SUITES: [&str; 16] = [
+pub(crate) const SUITES: [&str; 17] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -54,6 +54,7 @@ pub(crate) const SUITES: [&str; 16] = [
     "java-tools",
     "java-groups",
     "secure",
+    "oauth",
     "shadow",
     "mixed",
     "controllers",
@@ -188,6 +189,9 @@ fn list_of(suite: &str) -> &str {
 /// Runs a suite; with `only`, the tests whose name holds that.
 pub(crate) fn run(suite: &str, only: &str) -> Done {
     println!("==> compat {suite}");
+    if suite == "oauth" {
+        return crate::compat::oauth::run();
+    }
     if suite == "secure" {
         return security::run();
     }

@@ -1,0 +1,36 @@
+//! OAUTHBEARER with real clients and a token server on loopback (`engine/weir/tests/compat/oauth.py`).
+
+use crate::support::kafka;
+use crate::support::python::install_python;
+use crate::support::steps::{self, Done, top, works};
+
+fn python() -> Result<String, String> {
+    if !works("openssl", &["version"]) {
+        return Err("there is no openssl".to_owned());
+    }
+    install_python("python-confluent", &["confluent-kafka"])
+}
+
+fn run_script(python: &str, arguments: &[&str]) -> Done {
+    steps::build_programs(&["weir"])?;
+    let [script, weir] = ["engine/weir/tests/compat/oauth.py", "target/debug/weir"]
+        .map(|path| top().join(path).display().to_string());
+    steps::run(python, &[&[&*script, &*weir], arguments].concat())
+}
+
+/// Runs librdkafka against Weir, or notes why it cannot.
+pub(crate) fn run_librdkafka_if_possible(skipped: &mut Vec<String>) -> Done {
+    match python() {
+        Ok(python) => run_script(&python, &[]),
+        Err(why) => {
+            skipped.push(format!("OAUTHBEARER: {why}"));
+            Ok(())
+        }
+    }
+}
+
+/// Runs librdkafka and Kafka's Java client against Weir, and then against Apache Kafka.
+pub(crate) fn run() -> Done {
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    run_script(&python()?, &[&libs.display().to_string()])
+}
