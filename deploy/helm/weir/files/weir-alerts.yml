@@ -233,6 +233,15 @@ groups:
           summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires within 14 days, or has expired."
           runbook_url: docs/operations/alerts.md#weircertificateexpiring
 
+      - alert: WeirOAuthKeyFetchFailing
+        expr: rate(weir_oauth_key_fetch_failures_total[5m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch the OAuth key set of listener {{ $labels.listener }}."
+          runbook_url: docs/operations/alerts.md#weiroauthkeyfetchfailing
+
       - alert: WeirAuthenticationFailing
         expr: sum by (job, listener) (rate(weir_logins_failed_total[5m])) > 0
         for: 15m

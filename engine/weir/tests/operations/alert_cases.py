@@ -10,6 +10,7 @@ PARTITION = f'{A},group="g",topic="t",partition="0"'
 # A series has one sample a minute, and each case is evaluated after this number of minutes.
 MINUTES = 120
 ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
+KEY_FETCH_FAILURES = f'weir_oauth_key_fetch_failures_total{{{A},listener="SASL_SSL"}}'
 STARTED_LONG_AGO = {f"process_start_time_seconds{{{A}}}": f"-86400x{MINUTES}"}
 
 
@@ -89,6 +90,8 @@ CASES = {
     "a stopped group": (lag(rising(60), 500), "WeirConsumerLag"),
     "a fast group between commits": (lag(f"5x{MINUTES}", 5_000_000), None),
     "a group behind a transaction marker": (lag(rising(60), 1), None),
+    "the identity provider is down": ({KEY_FETCH_FAILURES: rising(6)}, "WeirOAuthKeyFetchFailing"),
+    "the identity provider restarts": ({KEY_FETCH_FAILURES: "0x112 6 12x6"}, None),
     "one mistyped password": (
         {f'weir_logins_failed_total{{{A},listener="SASL_SSL"}}': "0x115 1x4"},
         None,
