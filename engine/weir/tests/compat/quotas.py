@@ -53,7 +53,8 @@ def cases_of(client):
         Case(client, PRODUCE, 150_000, "users", f"{client}-single"),
         Case(client, PRODUCE, 200_000, "users", f"{client}-shared", PARTITIONS),
         Case(client, FETCH, 100_000, "clients", f"{client}-consumer"),
-        # A fetch of the default size exceeds all that the quota's windows allow.
+        # With the default fetch size, one response uses up the allowance of all windows, and
+        # Kafka delivers only half of the quota.
         Case(client, FETCH, 50_000, "clients", f"{client}-large-fetches", fetch_bytes=1048576),
         Case(client, FETCH, 150_000, "users", f"{client}-single"),
         Case(client, FETCH, 200_000, "users", f"{client}-shared", PARTITIONS),
@@ -337,7 +338,7 @@ def report(rates, kafka, weir):
         difference = reached / expected - 1 if expected else math.inf
         verdict = "ok" if abs(difference) <= TOLERANCE else "DIFFERS"
         # Two clients that stall, or that no quota slows down, could also agree.
-        if not 0.5 <= expected / case.limit <= 1.5:
+        if not 0.25 <= expected / case.limit <= 1.5:
             verdict = "INVALID: the quota did not determine the rate on Kafka"
         failed += verdict != "ok"
         digits = 0 if case.limit >= 1000 else 2
