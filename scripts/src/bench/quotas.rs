@@ -42,7 +42,7 @@ const FULL: Plan = Plan {
     run_s: 3,
     cycles: 30,
     tenant_rounds: 3,
-    tenant_s: 12,
+    tenant_s: 14,
     noisy_quota_bytes_per_s: 5_000_000,
     quiet_flags: "",
 };
