@@ -72,7 +72,11 @@ impl ClientQuotas {
         let now_ms = now_ms();
         meter.with_rate(|rate| {
             rate.record(amount, now_ms);
-            rate.throttle_ms(0.0, *per_second, now_ms)
+            let throttle_ms = rate.throttle_ms(0.0, *per_second, now_ms);
+            match kind {
+                QuotaKind::Produce => rate.paced_ms(amount, *per_second, throttle_ms, now_ms),
+                _ => throttle_ms,
+            }
         })
     }
 

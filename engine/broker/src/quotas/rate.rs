@@ -3,6 +3,19 @@
 use crate::config::QuotaWindows;
 use std::collections::VecDeque;
 
+/// A recently throttled client may send at most this multiple of its quota.
+const PACE_FACTOR: f64 = 2.0;
+/// It may be ahead of that pace by this time without a delay.
+const PACE_SLACK_MS: f64 = 20.0;
+
+/// The pacing of a client that was throttled under `limit`.
+struct Pace {
+    limit: f64,
+    ends_ms: u64,
+    /// When the usage so far would have been sent at that pace.
+    free_ms: f64,
+}
+
 /// The amounts that were recorded from `first_ms` to `last_ms`, within one window length.
 struct Sample {
     first_ms: u64,
@@ -16,11 +29,12 @@ pub(crate) struct SampledRate {
     samples: VecDeque<Sample>,
     /// The sum of all samples.
     total: f64,
+    pace: Option<Pace>,
 }
 
 impl SampledRate {
     pub(crate) fn new(windows: QuotaWindows) -> Self {
-        Self { windows, samples: VecDeque::new(), total: 0.0 }
+        Self { windows, samples: VecDeque::new(), total: 0.0, pace: None }
     }
 
     /// Adds usage.
@@ -42,6 +56,27 @@ impl SampledRate {
         let earned_in_ms = (self.total + more) / limit * 1000.0;
         let excess_ms = (earned_in_ms - self.span_ms(now_ms) as f64).round();
         excess_ms.clamp(0.0, f64::from(i32::MAX)) as u32
+    }
+
+    /// Extends the throttle time of `amount`, so that a client with a backlog does not send a whole
+    /// burst at full speed each time that its oldest window expires. Its average rate stays the same.
+    pub(crate) fn paced_ms(
+        &mut self,
+        amount: f64,
+        limit: f64,
+        throttle_ms: u32,
+        now_ms: u64,
+    ) -> u32 {
+        self.pace.take_if(|pace| now_ms >= pace.ends_ms || pace.limit != limit);
+        if throttle_ms > 0 {
+            let lifetime_ms = self.windows.count * self.windows.length_ms;
+            let pace = self.pace.get_or_insert(Pace { limit, ends_ms: 0, free_ms: 0.0 });
+            pace.ends_ms = now_ms + u64::from(throttle_ms) + 2 * lifetime_ms;
+            return throttle_ms;
+        }
+        let Some(pace) = &mut self.pace else { return 0 };
+        pace.free_ms = pace.free_ms.max(now_ms as f64) + amount / (PACE_FACTOR * limit) * 1000.0;
+        (pace.free_ms - now_ms as f64 - PACE_SLACK_MS).clamp(0.0, f64::from(i32::MAX)) as u32
     }
 
     /// The measured usage per second.
@@ -88,6 +123,25 @@ mod tests {
         assert_eq!(rate.throttle_ms(250.0, 100.0, 5400), 2100);
         assert_eq!(rate.throttle_ms(f64::MAX, 1e-300, 5400), i32::MAX as u32);
         assert!(!rate.is_empty(15_999) && rate.is_empty(16_000));
+    }
+
+    #[test]
+    fn pacing_removes_the_repeated_bursts_but_not_the_average_rate() {
+        let run = |paces: bool| {
+            let (mut rate, mut now_ms, mut seconds) = (SampledRate::new(DEFAULT), 0, [0.0; 600]);
+            while now_ms < 600_000 {
+                rate.record(100.0, now_ms);
+                seconds[now_ms as usize / 1000] += 100.0;
+                let throttle_ms = rate.throttle_ms(0.0, 1000.0, now_ms);
+                let paced_ms = rate.paced_ms(100.0, 1000.0, throttle_ms, now_ms);
+                now_ms += 1 + u64::from(if paces { paced_ms } else { throttle_ms });
+            }
+            let later = &seconds[2..];
+            (later.iter().copied().fold(0.0, f64::max), later.iter().sum::<f64>() / 598.0)
+        };
+        let ((burst, average), (paced_burst, paced_average)) = (run(false), run(true));
+        assert!(burst > 5000.0 && paced_burst <= 2200.0, "{burst}, {paced_burst}");
+        assert!((paced_average / average - 1.0).abs() < 0.08, "{average}, {paced_average}");
     }
 
     #[test]
