@@ -1,0 +1,42 @@
+//! The checksums with which a store verifies the body of a request.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use md5::{Digest as _, Md5};
+use model::crc32c;
+use runtime::Slice;
+use runtime::buffer::SharedBytes;
+
+pub(crate) const MD5_HEADER: &str = "content-md5";
+pub(crate) const CRC32C_HEADER: &str = "x-amz-checksum-crc32c";
+const SLICE_BYTES: usize = 64 * 1024;
+
+pub(crate) fn md5_of(bytes: &[u8]) -> String {
+    STANDARD.encode(Md5::digest(bytes))
+}
+
+pub(crate) fn crc32c_of(bytes: &[u8]) -> String {
+    STANDARD.encode(crc32c::checksum(bytes).to_be_bytes())
+}
+
+/// Returns the checksum header of a body. CRC-32C is far cheaper, but some stores ignore it.
+pub(crate) async fn header_of(body: &[SharedBytes], uses_crc32c: bool) -> (&'static str, String) {
+    if uses_crc32c {
+        let mut digest = crc32c::Digest::default();
+        in_slices(body, |bytes| digest.update(bytes)).await;
+        (CRC32C_HEADER, STANDARD.encode(digest.finish().to_be_bytes()))
+    } else {
+        let mut digest = Md5::new();
+        in_slices(body, |bytes| digest.update(bytes)).await;
+        (MD5_HEADER, STANDARD.encode(digest.finalize()))
+    }
+}
+
+/// Passes all bytes to `update`, and lets the other tasks of the thread run in between.
+pub(crate) async fn in_slices(body: &[SharedBytes], mut update: impl FnMut(&[u8])) {
+    let mut slice = Slice::begin();
+    for bytes in body.iter().flat_map(|piece| piece.chunks(SLICE_BYTES)) {
+        update(bytes);
+        slice.rest().await;
+    }
+}

@@ -1,0 +1,71 @@
+//! The error of an operation on the object store.
+
+use std::fmt;
+
+/// What a caller can conclude from a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The bucket exists and the object does not.
+    NotFound,
+    /// The condition of a swap did not hold, or another write raced with it.
+    Conflict,
+    /// The store rejects the request until the operator corrects credentials, settings or clocks.
+    Denied,
+    /// The store is unreachable, overloaded, or responded incorrectly.
+    Unavailable,
+    /// The store has no atomic conditional writes.
+    Unsupported,
+}
+
+/// A failed operation. It displays as one clause that names the key and holds no secret.
+#[derive(Clone, Debug)]
+pub struct StoreError {
+    /// What the caller can conclude.
+    pub kind: ErrorKind,
+    message: String,
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for StoreError {}
+
+/// The cause of a failed attempt, without the key.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) kind: ErrorKind,
+    pub(crate) reason: String,
+    /// Whether an immediate second attempt may succeed.
+    pub(crate) is_transient: bool,
+    /// The HTTP status with which the store rejected the request.
+    pub(crate) status: Option<u16>,
+}
+
+impl Failure {
+    pub(crate) fn lasting(kind: ErrorKind, reason: impl Into<String>) -> Self {
+        Self { kind, reason: reason.into(), is_transient: false, status: None }
+    }
+
+    pub(crate) fn transient(reason: impl Into<String>) -> Self {
+        Self { is_transient: true, ..Self::lasting(ErrorKind::Unavailable, reason) }
+    }
+
+    pub(crate) fn not_found() -> Self {
+        Self::lasting(ErrorKind::NotFound, "the object does not exist")
+    }
+
+    pub(crate) fn conflict() -> Self {
+        Self::lasting(ErrorKind::Conflict, "another write has changed the object")
+    }
+
+    pub(crate) fn too_short() -> Self {
+        Self::lasting(ErrorKind::Unavailable, "the object ends before the requested range does")
+    }
+
+    pub(crate) fn during(self, verb: &str, key: &str) -> StoreError {
+        StoreError { kind: self.kind, message: format!("cannot {verb} {key:?}: {}", self.reason) }
+    }
+}

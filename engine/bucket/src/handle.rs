@@ -1,0 +1,165 @@
+//! The operations on an object store that a thread can call.
+
+use crate::backend::Backend;
+use crate::error::{ErrorKind, Failure, StoreError};
+use crate::object::{Listed, Version, is_valid_key};
+use crate::probe;
+use crate::store::Store;
+use runtime::buffer::SharedBytes;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A part is one allocation, whose length must fit 31 bits.
+const PART_BYTES_MAX: usize = 1 << 30;
+
+/// One thread's connections to a store.
+///
+/// Keys are relative to the prefix of the store's URL. They consist of names from `[A-Za-z0-9._-]`
+/// between single slashes, and no key may be the directory of another. A `prefix` argument always
+/// names a directory, with or without its final slash; the empty prefix is the whole store.
+///
+/// The futures of the operations are boxed, so that a caller's future stays small.
+pub struct Bucket {
+    store: Arc<Store>,
+    backend: Backend,
+}
+
+impl Bucket {
+    /// Prepares the calling thread's handle. Connections are opened when requests need them.
+    #[must_use]
+    pub fn new(store: Arc<Store>) -> Rc<Self> {
+        Rc::new(Self { backend: Backend::new(&store, Arc::clone(&store.counters)), store })
+    }
+
+    /// Reads a whole object of at most 256 MiB. Returns `None` if only the object is missing.
+    ///
+    /// # Errors
+    /// The store is unavailable or denies the request, or the bucket does not exist.
+    pub async fn get(&self, key: &str) -> Result<Option<(Vec<u8>, Version)>, StoreError> {
+        check_key("read", key)?;
+        match Box::pin(self.backend.get(key)).await {
+            Ok(object) => Ok(Some(object)),
+            Err(failure) if failure.kind == ErrorKind::NotFound => Ok(None),
+            Err(failure) => Err(failure.during("read", key)),
+        }
+    }
+
+    /// Reads consecutive parts from position `from` with one request. Each part has its own
+    /// allocation and exactly the requested length.
+    ///
+    /// # Errors
+    /// `NotFound` if the object is missing, and `Unavailable` if it ends before the last part does.
+    pub async fn get_parts(
+        &self,
+        key: &str,
+        from: u64,
+        lengths: &[usize],
+    ) -> Result<Vec<SharedBytes>, StoreError> {
+        check_key("read", key)?;
+        let add = |end: u64, length: &usize| {
+            end.checked_add(*length as u64).filter(|_| *length <= PART_BYTES_MAX)
+        };
+        let parts = match lengths.iter().try_fold(from, add) {
+            None => {
+                Err(Failure::lasting(ErrorKind::Unavailable, "the requested range is too large"))
+            }
+            Some(end) if end == from => Ok(vec![SharedBytes::copy_of(&[]); lengths.len()]),
+            Some(end) => Box::pin(self.backend.get_parts(key, from, end, lengths)).await,
+        };
+        parts.map_err(|failure| failure.during("read", key))
+    }
+
+    /// Creates or replaces an object with one request, which has a checksum and may be retried.
+    ///
+    /// # Errors
+    /// After an error the object may or may not exist, and it may still appear later.
+    pub async fn put(&self, key: &str, body: &[SharedBytes]) -> Result<(), StoreError> {
+        check_key("upload", key)?;
+        Box::pin(self.backend.put(key, body)).await.map_err(|failure| failure.during("upload", key))
+    }
+
+    /// Replaces an object if it has the `expected` version, or with `None` creates it if it is
+    /// missing. The request is never retried.
+    ///
+    /// # Errors
+    /// After any error, including `Conflict`, the outcome is unknown: the write may still land.
+    pub async fn swap(
+        &self,
+        key: &str,
+        body: &[u8],
+        expected: Option<&Version>,
+    ) -> Result<Version, StoreError> {
+        check_key("write", key)?;
+        let swapped = Box::pin(self.backend.swap(key, body, expected)).await;
+        swapped.map_err(|failure| failure.during("write", key))
+    }
+
+    /// Lists all objects below a directory, at any depth, sorted by key.
+    ///
+    /// # Errors
+    /// The listing is not known to be complete.
+    pub async fn list(&self, prefix: &str) -> Result<Vec<Listed>, StoreError> {
+        let listed = Box::pin(self.backend.list(&directory_of("list", prefix)?)).await;
+        let mut objects = listed.map_err(|failure| failure.during("list", prefix))?;
+        objects.sort_by(|left, right| left.key.cmp(&right.key));
+        objects.dedup_by(|left, right| left.key == right.key);
+        Ok(objects)
+    }
+
+    /// Lists the names of the directories directly below a directory, sorted and without slashes.
+    ///
+    /// # Errors
+    /// The listing is not known to be complete.
+    pub async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let listed = Box::pin(self.backend.list_directories(&directory_of("list", prefix)?)).await;
+        let mut names = listed.map_err(|failure| failure.during("list", prefix))?;
+        names.sort();
+        names.dedup();
+        Ok(names)
+    }
+
+    /// Deletes any number of objects. A missing object counts as deleted.
+    ///
+    /// # Errors
+    /// At least one of the objects may remain.
+    pub async fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
+        keys.iter().try_for_each(|key| check_key("delete", key))?;
+        let Some(first) = keys.first() else { return Ok(()) };
+        Box::pin(self.backend.delete(keys)).await.map_err(|failure| match keys.len() {
+            1 => failure.during("delete", first),
+            count => failure.during(&format!("delete {count} objects starting with"), first),
+        })
+    }
+
+    /// Checks with temporary objects below `prefix` that conditional writes are atomic, and selects
+    /// the checksum of later uploads. For a `file://` URL it first creates the directory.
+    ///
+    /// # Errors
+    /// `Unsupported` if the store has provably no atomic conditional writes. Any other kind means
+    /// that the check is undecided.
+    pub async fn probe(&self, prefix: &str) -> Result<(), StoreError> {
+        const VERB: &str = "verify conditional writes below";
+        let directory = directory_of(VERB, prefix)?;
+        // The probe provokes errors, which must not reach the metrics.
+        let backend = Backend::new(&self.store, Arc::default());
+        Box::pin(probe::run(&backend, &directory))
+            .await
+            .map_err(|failure| failure.during(VERB, prefix))
+    }
+}
+
+fn check_key(verb: &str, key: &str) -> Result<(), StoreError> {
+    if is_valid_key(key) {
+        return Ok(());
+    }
+    let reason = "a key may have only letters, digits, '.', '_' and '-' between single slashes";
+    Err(Failure::lasting(ErrorKind::Denied, reason).during(verb, key))
+}
+
+fn directory_of(verb: &str, prefix: &str) -> Result<String, StoreError> {
+    if prefix.is_empty() {
+        return Ok(String::new());
+    }
+    let key = prefix.strip_suffix('/').unwrap_or(prefix);
+    check_key(verb, key).map(|()| format!("{key}/"))
+}

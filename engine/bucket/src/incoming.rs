@@ -1,0 +1,222 @@
+//! The receiving side of an HTTP/1.1 connection: heads, and bodies in their three framings.
+
+use httparse::{EMPTY_HEADER, Status};
+use runtime::buffer::SharedBytes;
+use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use std::cell::RefCell;
+use std::rc::Rc;
+use transport::Stream;
+
+const HEAD_BYTES_MAX: usize = 64 * 1024;
+const HEADERS_MAX: usize = 100;
+const RECEIVE_CHUNK_BYTES: usize = 256 * 1024;
+const SPARE_CHUNKS: usize = 4;
+const MALFORMED: &str =
+    "the response is not valid HTTP; check the scheme and the port of the endpoint";
+const CLOSED: &str = "the connection closed before the response was complete";
+
+pub(crate) type SharedPool = Rc<RefCell<ReceivePool>>;
+
+pub(crate) fn receive_pool() -> SharedPool {
+    Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, SPARE_CHUNKS)))
+}
+
+/// Headers with lower-case names.
+pub(crate) struct Headers(Vec<(String, String)>);
+
+impl Headers {
+    fn of(parsed: &[httparse::Header<'_>]) -> Self {
+        let own = |header: &httparse::Header<'_>| {
+            (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
+        };
+        Self(parsed.iter().map(own).collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(found, _)| found == name).map(|(_, value)| value.trim())
+    }
+}
+
+/// What remains of a body.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    Length(u64),
+    ChunkHeader,
+    ChunkData(u64),
+    Trailers,
+    UntilClose,
+}
+
+/// The head of a response.
+pub(crate) struct Head {
+    pub(crate) status: u16,
+    pub(crate) headers: Headers,
+    pub(crate) framing: Framing,
+    pub(crate) keeps_alive: bool,
+}
+
+impl Head {
+    fn new(status: u16, version: Option<u8>, headers: Headers) -> Result<Self, String> {
+        let framing = match (headers.get("transfer-encoding"), headers.get("content-length")) {
+            _ if matches!(status, 204 | 304) => Framing::Length(0),
+            (Some(coding), _) if coding.eq_ignore_ascii_case("chunked") => Framing::ChunkHeader,
+            (Some(_), _) => return Err(MALFORMED.to_owned()),
+            (None, Some(length)) => Framing::Length(length.parse().map_err(|_| MALFORMED)?),
+            (None, None) => Framing::UntilClose,
+        };
+        let closes = headers
+            .get("connection")
+            .is_some_and(|value| value.to_ascii_lowercase().contains("close"));
+        let keeps_alive = version == Some(1) && !closes && framing != Framing::UntilClose;
+        Ok(Self { status, headers, framing, keeps_alive })
+    }
+}
+
+/// A whole request, as a fake server receives it.
+pub(crate) struct Received {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    pub(crate) query: String,
+    pub(crate) headers: Headers,
+    pub(crate) body: Vec<u8>,
+}
+
+/// Reads messages from a stream. After an error or a dropped future it must be discarded.
+pub(crate) struct Incoming {
+    stream: Rc<Stream>,
+    buffer: ReceiveBuffer,
+    pool: SharedPool,
+}
+
+impl Incoming {
+    pub(crate) fn new(stream: Rc<Stream>, pool: SharedPool) -> Self {
+        let buffer = ReceiveBuffer::new(&mut pool.borrow_mut());
+        Self { stream, buffer, pool }
+    }
+
+    /// Returns the memory to the pool, and reports whether all received bytes were consumed.
+    pub(crate) fn finish(self) -> bool {
+        let is_empty = self.buffer.bytes().is_empty();
+        self.buffer.retire(&mut self.pool.borrow_mut());
+        is_empty
+    }
+
+    async fn receive(&mut self) -> Result<usize, String> {
+        self.buffer.make_room(0, &mut self.pool.borrow_mut());
+        let received = self.stream.receive(&mut self.buffer, 0).await;
+        received.map_err(|error| format!("the connection failed: {error}"))
+    }
+
+    /// Receives until `parse` recognizes the front of the buffer, and consumes that part.
+    async fn parsed<T>(
+        &mut self,
+        parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, String>,
+    ) -> Result<T, String> {
+        loop {
+            if let Some((length, value)) = parse(self.buffer.bytes())? {
+                self.buffer.take(length);
+                return Ok(value);
+            }
+            if self.buffer.bytes().len() > HEAD_BYTES_MAX {
+                return Err(MALFORMED.to_owned());
+            }
+            if self.receive().await? == 0 {
+                return Err(CLOSED.to_owned());
+            }
+        }
+    }
+
+    /// Reads the head of the final response, skipping informational ones.
+    pub(crate) async fn response(&mut self) -> Result<Head, String> {
+        let parse = |bytes: &[u8]| {
+            let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+            let mut head = httparse::Response::new(&mut headers);
+            let Status::Complete(length) = head.parse(bytes).map_err(|_| MALFORMED)? else {
+                return Ok(None);
+            };
+            let status = head.code.unwrap_or_default();
+            Ok(Some((length, Head::new(status, head.version, Headers::of(head.headers))?)))
+        };
+        loop {
+            let head = self.parsed(parse).await?;
+            if head.status >= 200 {
+                return Ok(head);
+            }
+        }
+    }
+
+    /// Reads a whole request. Returns `None` if the connection ends first or the request is malformed.
+    pub(crate) async fn request(&mut self) -> Option<Received> {
+        let parse = |bytes: &[u8]| {
+            let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+            let mut head = httparse::Request::new(&mut headers);
+            let Status::Complete(length) = head.parse(bytes).map_err(|_| MALFORMED)? else {
+                return Ok(None);
+            };
+            let target = head.path.unwrap_or_default();
+            let (path, query) = target.split_once('?').unwrap_or((target, ""));
+            let [method, path, query] =
+                [head.method.unwrap_or_default(), path, query].map(str::to_owned);
+            let headers = Headers::of(head.headers);
+            Ok(Some((length, Received { method, path, query, headers, body: Vec::new() })))
+        };
+        let mut request = self.parsed(parse).await.ok()?;
+        let length = request.headers.get("content-length").unwrap_or("0");
+        let mut framing = Framing::Length(length.parse().ok()?);
+        while let Some(piece) = self.piece(&mut framing).await.ok()? {
+            request.body.extend_from_slice(&piece);
+        }
+        Some(request)
+    }
+
+    /// Returns the next bytes of a body, or `None` at its end.
+    pub(crate) async fn piece(
+        &mut self,
+        framing: &mut Framing,
+    ) -> Result<Option<SharedBytes>, String> {
+        loop {
+            *framing = match *framing {
+                Framing::Length(0) => return Ok(None),
+                Framing::ChunkHeader => match chunk_size(&self.line().await?).ok_or(MALFORMED)? {
+                    0 => Framing::Trailers,
+                    size => Framing::ChunkData(size),
+                },
+                Framing::ChunkData(0) => match self.line().await?.is_empty() {
+                    true => Framing::ChunkHeader,
+                    false => return Err(MALFORMED.to_owned()),
+                },
+                Framing::Trailers => match self.line().await?.is_empty() {
+                    true => Framing::Length(0),
+                    false => Framing::Trailers,
+                },
+                Framing::UntilClose => return self.at_most(u64::MAX).await,
+                Framing::Length(ref mut left) | Framing::ChunkData(ref mut left) => {
+                    let piece = self.at_most(*left).await?.ok_or(CLOSED)?;
+                    *left -= piece.len() as u64;
+                    return Ok(Some(piece));
+                }
+            };
+        }
+    }
+
+    async fn at_most(&mut self, bytes: u64) -> Result<Option<SharedBytes>, String> {
+        if self.buffer.bytes().is_empty() && self.receive().await? == 0 {
+            return Ok(None);
+        }
+        let length = bytes.min(self.buffer.bytes().len() as u64);
+        Ok(Some(self.buffer.take(length as usize)))
+    }
+
+    async fn line(&mut self) -> Result<Vec<u8>, String> {
+        self.parsed(|bytes| {
+            let end = bytes.windows(2).position(|pair| pair == b"\r\n");
+            Ok(end.map(|end| (end + 2, bytes[..end].to_vec())))
+        })
+        .await
+    }
+}
+
+fn chunk_size(line: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(line).ok()?.split(';').next()?;
+    u64::from_str_radix(digits.trim(), 16).ok()
+}

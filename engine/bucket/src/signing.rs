@@ -1,0 +1,152 @@
+//! AWS Signature Version 4 for S3, in the `Authorization` header.
+
+use aws_lc_rs::{digest, hmac};
+use model::calendar::date_of;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use std::fmt::Write as _;
+
+pub(crate) const DATE_HEADER: &str = "x-amz-date";
+pub(crate) const PAYLOAD_HEADER: &str = "x-amz-content-sha256";
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// Credentials that sign requests. The type has no `Debug`, so that nothing can print it.
+#[derive(Clone)]
+pub(crate) struct AccessKey {
+    pub(crate) id: String,
+    pub(crate) secret: String,
+    pub(crate) session_token: Option<String>,
+}
+
+impl AccessKey {
+    /// Whether the parts that are sent fit into a header.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        is_token(&self.id) && self.session_token.as_deref().is_none_or(is_token)
+    }
+}
+
+/// Whether the text is printable ASCII without spaces.
+pub(crate) fn is_token(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// A request in canonical form: the path and query are encoded, and the parameters and the
+/// lower-case headers are sorted. The headers include `DATE_HEADER` and `PAYLOAD_HEADER`.
+pub(crate) struct Unsigned<'a> {
+    pub(crate) method: &'a str,
+    pub(crate) path: &'a str,
+    pub(crate) query: &'a str,
+    pub(crate) headers: &'a [(&'a str, String)],
+}
+
+/// Returns the value of the `Authorization` header.
+pub(crate) fn authorization(request: &Unsigned<'_>, key: &AccessKey, region: &str) -> String {
+    let Unsigned { method, path, query, headers } = *request;
+    let header = |wanted: &str| {
+        headers.iter().find(|(name, _)| *name == wanted).map_or("", |(_, value)| value.as_str())
+    };
+    let mut canonical = format!("{method}\n{path}\n{query}\n");
+    for (name, value) in headers {
+        let _ = writeln!(canonical, "{name}:{value}");
+    }
+    let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+    let _ = write!(canonical, "\n{names}\n{}", header(PAYLOAD_HEADER));
+
+    let time = header(DATE_HEADER);
+    let scope = [time.get(..8).unwrap_or_default(), region, "s3", "aws4_request"];
+    let scope_text = scope.join("/");
+    let text = format!("{ALGORITHM}\n{time}\n{scope_text}\n{}", sha256_hex(canonical.as_bytes()));
+    let mut chained = format!("AWS4{}", key.secret).into_bytes();
+    for part in scope.into_iter().chain([text.as_str()]) {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &chained), part.as_bytes());
+        chained = tag.as_ref().to_vec();
+    }
+    let (id, signature) = (&key.id, hex(&chained));
+    format!(
+        "{ALGORITHM} Credential={id}/{scope_text}, SignedHeaders={names}, Signature={signature}"
+    )
+}
+
+/// Formats a time for `DATE_HEADER`.
+pub(crate) fn timestamp(unix_ms: i64) -> String {
+    let seconds = unix_ms.div_euclid(1000);
+    let ((year, month, day), time) =
+        (date_of(seconds.div_euclid(86_400)), seconds.rem_euclid(86_400));
+    format!("{year:04}{month:02}{day:02}T{:02}{:02}{:02}Z", time / 3600, time / 60 % 60, time % 60)
+}
+
+/// Encodes parameters as a canonical query, which is also a valid form body.
+pub(crate) fn query_of(parameters: &[(&str, &str)]) -> String {
+    let mut sorted = parameters.to_vec();
+    sorted.sort_unstable();
+    let encode =
+        |(name, value): &(&str, &str)| format!("{name}={}", utf8_percent_encode(value, RESERVED));
+    sorted.iter().map(encode).collect::<Vec<_>>().join("&")
+}
+
+pub(crate) fn sha256_hex(bytes: &[u8]) -> String {
+    hex(digest::digest(&digest::SHA256, bytes).as_ref())
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
+        let _ = write!(text, "{byte:02x}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Signs an example of "Signature Calculations for the Authorization Header" in the S3 API reference.
+    fn signature(line: [&str; 3], extra: &[(&'static str, &str)], body: &[u8]) -> String {
+        let key = AccessKey {
+            id: "AKIAIOSFODNN7EXAMPLE".to_owned(),
+            secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned(),
+            session_token: None,
+        };
+        let mut headers = vec![
+            ("host", "examplebucket.s3.amazonaws.com".to_owned()),
+            (PAYLOAD_HEADER, sha256_hex(body)),
+            (DATE_HEADER, timestamp(1_369_353_600_000)),
+        ];
+        headers.extend(extra.iter().map(|(name, value)| (*name, (*value).to_owned())));
+        headers.sort();
+        let [method, path, query] = line;
+        let signed =
+            authorization(&Unsigned { method, path, query, headers: &headers }, &key, "us-east-1");
+        signed.rsplit_once("Signature=").unwrap().1.to_owned()
+    }
+
+    #[test]
+    fn signatures_equal_the_published_examples() {
+        assert_eq!(
+            signature(["GET", "/test.txt", ""], &[("range", "bytes=0-9")], b""),
+            "f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"
+        );
+        let extra = [
+            ("date", "Fri, 24 May 2013 00:00:00 GMT"),
+            ("x-amz-storage-class", "REDUCED_REDUNDANCY"),
+        ];
+        assert_eq!(
+            signature(["PUT", "/test%24file.text", ""], &extra, b"Welcome to Amazon S3."),
+            "98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd"
+        );
+        assert_eq!(
+            signature(["GET", "/", &query_of(&[("lifecycle", "")])], &[], b""),
+            "fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543"
+        );
+        assert_eq!(
+            signature(["GET", "/", &query_of(&[("prefix", "J"), ("max-keys", "2")])], &[], b""),
+            "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7"
+        );
+    }
+
+    #[test]
+    fn times_and_queries_have_the_canonical_form() {
+        assert_eq!(timestamp(1_700_000_000_999), "20231114T221320Z");
+        assert_eq!(query_of(&[("b", "x/y +=~"), ("a", "")]), "a=&b=x%2Fy%20%2B%3D~");
+    }
+}

@@ -1,0 +1,60 @@
+//! The state that all threads of a process share for one object store.
+
+use crate::config::{Location, StoreConfig};
+use crate::counters::{Counters, OperationCounts};
+use rustls::ClientConfig;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use transport::tls::client_config;
+
+/// The configuration, the results of the probe and the counters of an object store.
+pub struct Store {
+    pub(crate) config: StoreConfig,
+    pub(crate) counters: Arc<Counters>,
+    /// The TLS configuration, or the reason why HTTPS cannot be used.
+    pub(crate) tls: Result<Arc<ClientConfig>, String>,
+    /// Whether the probe has seen the store reject a wrong CRC-32C.
+    pub(crate) enforces_crc32c: AtomicBool,
+    /// One bit for each lock of a directory that this process holds.
+    pub(crate) held_locks: AtomicU64,
+}
+
+impl Store {
+    /// Prepares the store without contacting it.
+    #[must_use]
+    pub fn new(config: StoreConfig) -> Arc<Self> {
+        let tls = match &config.0 {
+            Location::S3(s3) if s3.endpoint.is_tls || s3.credentials.uses_tls() => {
+                s3.tls.clone().map_or_else(system_tls, Ok)
+            }
+            _ => Err("the store is not configured for TLS".to_owned()),
+        };
+        Arc::new(Self {
+            config,
+            counters: Arc::default(),
+            tls,
+            enforces_crc32c: AtomicBool::new(false),
+            held_locks: AtomicU64::new(0),
+        })
+    }
+
+    /// The URL of the store, for logs.
+    #[must_use]
+    pub fn location(&self) -> String {
+        self.config.location()
+    }
+
+    /// The totals of every kind of request.
+    #[must_use]
+    pub fn counts(&self) -> Vec<OperationCounts> {
+        self.counters.read()
+    }
+}
+
+fn system_tls() -> Result<Arc<ClientConfig>, String> {
+    client_config(&BTreeMap::new()).map_err(|_| {
+        "the system has no CA certificates; install them, or set weir.remote.storage.ca.file"
+            .to_owned()
+    })
+}

@@ -1,0 +1,156 @@
+//! The credentials of roles, from scripted services in the simulator.
+
+use super::support::{FAKE, SCRIPTED, assert_fails, bucket_of, response, script, simulate};
+use crate::credentials::unix_ms_of;
+use crate::error::ErrorKind;
+use crate::fake::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY};
+use crate::handle::Bucket;
+use crate::signing::timestamp;
+use runtime::{all, clock, fs, timer};
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+fn with_role(settings: &str) -> Rc<Bucket> {
+    bucket_of(&format!("url=s3://weir endpoint=http://{FAKE} {settings}"))
+}
+
+fn in_an_hour() -> String {
+    let time = timestamp(clock::unix_ms() + 3_600_000);
+    format!("{}-{}-{}:{}:{}", &time[..4], &time[4..6], &time[6..11], &time[11..13], &time[13..])
+}
+
+fn as_json() -> String {
+    let keys = serde_json::json!({
+        "AccessKeyId": ACCESS_KEY_ID,
+        "SecretAccessKey": SECRET_ACCESS_KEY,
+        "Token": "hidden",
+        "Expiration": in_an_hour(),
+    });
+    response(200, &keys.to_string())
+}
+
+async fn minutes(count: u64) {
+    timer::sleep(Duration::from_secs(60 * count)).await;
+}
+
+#[test]
+fn container_credentials_are_renewed_early_and_outlast_an_outage() {
+    simulate(|store, _| async move {
+        let (calls, is_down) = (Rc::new(Cell::new(0)), Rc::new(Cell::new(false)));
+        let (counted, down) = (Rc::clone(&calls), Rc::clone(&is_down));
+        script(move |request| {
+            assert_eq!(
+                (request.path.as_str(), request.headers.get("authorization")),
+                ("/hidden", Some("hidden"))
+            );
+            counted.set(counted.get() + 1);
+            if down.get() { response(500, "hidden") } else { as_json() }
+        });
+        let uri = format!("AWS_CONTAINER_CREDENTIALS_FULL_URI=http://{SCRIPTED}/hidden");
+        let bucket = with_role(&format!("{uri} AWS_CONTAINER_AUTHORIZATION_TOKEN=hidden"));
+        let bucket = &*bucket;
+        let read = || async move { assert!(bucket.get("k").await.unwrap().is_none()) };
+        all((0..10).map(|_| read()).collect()).await;
+        minutes(20).await;
+        read().await;
+        assert_eq!(calls.get(), 1);
+
+        minutes(20).await;
+        is_down.set(true);
+        read().await;
+        minutes(1).await;
+        assert_eq!(calls.get(), 2);
+        minutes(20).await;
+        assert_fails(bucket.get("k").await, ErrorKind::Unavailable, "cannot get credentials");
+        is_down.set(false);
+        minutes(1).await;
+        read().await;
+
+        minutes(1).await;
+        let (before, mut fault) = (calls.get(), Some(Fault::Error(400, "ExpiredToken")));
+        store.set_faults(move |_| fault.take());
+        read().await;
+        assert_eq!(calls.get(), before + 1);
+    });
+}
+
+#[test]
+fn a_web_identity_token_is_read_again_for_each_renewal() {
+    simulate(|_, _| async {
+        script(|request| {
+            let form = String::from_utf8_lossy(&request.body);
+            assert!(form.starts_with("Action=AssumeRoleWithWebIdentity&RoleArn=arn%3Arole%2Fx&"));
+            if !form.ends_with("&WebIdentityToken=good") {
+                let error =
+                    "<Error><Code>InvalidIdentityToken</Code><Message>hidden</Message></Error>";
+                return response(400, &format!("<ErrorResponse>{error}</ErrorResponse>"));
+            }
+            let fields = format!(
+                "<AccessKeyId>{ACCESS_KEY_ID}</AccessKeyId><SecretAccessKey>{SECRET_ACCESS_KEY}</SecretAccessKey>\
+                 <SessionToken>hidden</SessionToken><Expiration>{}</Expiration>",
+                in_an_hour()
+            );
+            response(
+                200,
+                &format!(
+                    "<Response><Result><Credentials>{fields}</Credentials></Result></Response>"
+                ),
+            )
+        });
+        let bucket = with_role(&format!(
+            "AWS_WEB_IDENTITY_TOKEN_FILE=/run/token AWS_ROLE_ARN=arn:role/x AWS_ENDPOINT_URL_STS=http://{SCRIPTED}"
+        ));
+        assert_fails(bucket.get("k").await, ErrorKind::Denied, "token file");
+        fs::create_dir_all(Path::new("/run")).unwrap();
+        fs::replace(Path::new("/run/token"), b"hidden").await.unwrap();
+        minutes(1).await;
+        assert_fails(
+            bucket.get("k").await,
+            ErrorKind::Denied,
+            "InvalidIdentityToken; check AWS_ROLE_ARN",
+        );
+        fs::replace(Path::new("/run/token"), b"good\n").await.unwrap();
+        minutes(1).await;
+        assert!(bucket.get("k").await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn the_instance_metadata_service_is_used_only_on_request() {
+    simulate(|_, _| async {
+        let calls = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&calls);
+        script(move |request| {
+            counted.set(counted.get() + 1);
+            let token = request.headers.get("x-aws-ec2-metadata-token");
+            match (request.method.as_str(), request.path.as_str(), token) {
+                ("PUT", "/latest/api/token", None) => response(200, "session"),
+                ("GET", "/latest/meta-data/iam/security-credentials/", Some("session")) => {
+                    response(200, "role\n")
+                }
+                ("GET", "/latest/meta-data/iam/security-credentials/role", Some("session")) => {
+                    as_json()
+                }
+                _ => response(401, ""),
+            }
+        });
+        let endpoint = format!("AWS_EC2_METADATA_SERVICE_ENDPOINT=http://{SCRIPTED}/");
+        assert_fails(with_role(&endpoint).get("k").await, ErrorKind::Denied, "no credentials");
+        assert_eq!(calls.get(), 0);
+        let bucket = with_role(&format!("{endpoint} credentials=instance"));
+        assert!(bucket.get("k").await.unwrap().is_none());
+        assert_eq!(calls.get(), 3);
+    });
+}
+
+#[test]
+fn expiry_times_are_parsed_with_their_zone() {
+    for text in ["2023-11-14T22:13:20Z", "2023-11-14T22:13:20.123Z", "2023-11-14T23:43:20+01:30"] {
+        assert_eq!(unix_ms_of(text), Some(1_700_000_000_000), "{text}");
+    }
+    for text in ["", "2023-11-14T22:13:20", "2023-13-14T22:13:20Z", "2023-11-14T22:13:2é"] {
+        assert_eq!(unix_ms_of(text), None, "{text}");
+    }
+}
