@@ -1,0 +1,290 @@
+//! The head of a partition: the list of its objects, which changes only by compare-and-swap.
+//!
+//! An object counts only while the head names it. A writer must claim the head before any other
+//! change, which makes every swap of an earlier writer fail, even one that is still in flight.
+
+use crate::encoding::{Decoder, Encoder};
+use crate::layout::ObjectName;
+use model::{LeaderEpoch, Offset, Retention};
+use partition::Aborted;
+
+const MAGIC: &[u8; 8] = b"WEIRHEAD";
+
+/// The leader that changes a head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Writer {
+    /// The number of restores before its cluster.
+    pub generation: u32,
+    /// Its leader epoch.
+    pub epoch: LeaderEpoch,
+    /// A random number of its process, which distinguishes brokers with cloned disks.
+    pub token: u64,
+}
+
+/// The reason why a writer may not claim a head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fenced {
+    /// A cluster has been restored from the bucket.
+    Restored,
+    /// A leader with a higher epoch has claimed it.
+    Deposed,
+    /// Another process has claimed it in the same epoch.
+    Cloned,
+    /// The topic has been deleted.
+    Deleted,
+}
+
+/// One data object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Its name, which includes its first offset.
+    pub name: ObjectName,
+    /// The offset after its last batch.
+    pub end: Offset,
+    /// The size of its chunks.
+    pub data_bytes: u64,
+    /// The size of the producer snapshot, as of `end`, which follows them.
+    pub snapshot_bytes: u32,
+    /// The size of the footer, which follows the snapshot.
+    pub footer_bytes: u32,
+    /// The largest timestamp of its batches.
+    pub max_timestamp: i64,
+    /// When the segment of its last batch was last written, in milliseconds since the Unix epoch.
+    pub written_ms: i64,
+}
+
+/// The state of a partition in the bucket. Its entries cover `start..end` without gaps or overlaps,
+/// and only the first may begin before `start`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head {
+    /// The last writer that claimed it.
+    pub writer: Writer,
+    /// Increases with each swap, because a store gives equal bytes equal ETags.
+    pub sequence: u64,
+    /// The topic has been deleted. A head itself is never deleted.
+    pub is_closed: bool,
+    /// The log start offset.
+    pub start: Offset,
+    /// The offset at which the next object begins.
+    pub end: Offset,
+    /// The writer's local log start offset. A follower that ends below it starts from the bucket.
+    pub local_start: Offset,
+    /// The CRC of the header of the batch before `end`, as it was uploaded.
+    pub last_header_crc: u32,
+    /// Compaction has collected the keys below this offset.
+    pub cleaned_to: Offset,
+    /// The earliest delete horizon of a remaining tombstone or marker, or `i64::MAX`.
+    pub horizon_ms: i64,
+    /// The start offsets of the leader epochs that have records in `start..end`.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Transactions that a restore or an unclean leader aborted, which the footers do not list.
+    pub aborted: Vec<Aborted>,
+    /// The objects, in the order of their offsets.
+    pub entries: Vec<Entry>,
+}
+
+impl Entry {
+    /// Its first offset.
+    #[must_use]
+    pub fn base(&self) -> Offset {
+        self.name.base
+    }
+
+    /// The size of the whole object.
+    #[must_use]
+    pub fn object_bytes(&self) -> u64 {
+        self.data_bytes + u64::from(self.snapshot_bytes) + u64::from(self.footer_bytes)
+    }
+
+    fn decode(from: &mut Decoder<'_>) -> Option<Self> {
+        Some(Self {
+            name: ObjectName::decode(from)?,
+            end: from.offset()?,
+            data_bytes: u64::try_from(from.i64()?).ok().filter(|bytes| *bytes < 1 << 40)?,
+            snapshot_bytes: from.u32()?,
+            footer_bytes: from.u32()?,
+            max_timestamp: from.i64()?,
+            written_ms: from.i64()?,
+        })
+    }
+}
+
+impl Head {
+    /// The state of a partition that has no head yet.
+    #[must_use]
+    pub fn absent() -> Self {
+        Self {
+            writer: Writer { generation: 0, epoch: LeaderEpoch(-1), token: 0 },
+            sequence: 0,
+            is_closed: false,
+            start: Offset::ZERO,
+            end: Offset::ZERO,
+            local_start: Offset::ZERO,
+            last_header_crc: 0,
+            cleaned_to: Offset::ZERO,
+            horizon_ms: i64::MAX,
+            epochs: Vec::new(),
+            aborted: Vec::new(),
+            entries: Vec::new(),
+        }
+    }
+
+    /// Whether this writer may claim the head.
+    ///
+    /// # Errors
+    /// The writer has been superseded.
+    pub fn admits(&self, writer: Writer) -> Result<(), Fenced> {
+        let last = self.writer;
+        if last.generation > writer.generation {
+            return Err(Fenced::Restored);
+        }
+        if self.is_closed {
+            return Err(Fenced::Deleted);
+        }
+        if last.generation < writer.generation {
+            return Ok(());
+        }
+        if last.epoch > writer.epoch {
+            return Err(Fenced::Deposed);
+        }
+        if last.epoch == writer.epoch && last.token != writer.token {
+            return Err(Fenced::Cloned);
+        }
+        Ok(())
+    }
+
+    /// Whether an object can never be named again, given that the swap to this head has succeeded and
+    /// that its writer has no upload in progress. Objects of later writers may be about to be named.
+    #[must_use]
+    pub fn is_garbage(&self, name: ObjectName) -> bool {
+        let is_named = self.entry_at(name.base).is_some_and(|entry| entry.name == name);
+        let is_earlier =
+            (name.generation, name.epoch) <= (self.writer.generation, self.writer.epoch);
+        !is_named && is_earlier
+    }
+
+    /// The entry that covers an offset.
+    #[must_use]
+    pub fn entry_at(&self, offset: Offset) -> Option<&Entry> {
+        self.entries_from(offset).first().filter(|entry| entry.base() <= offset)
+    }
+
+    /// The entries that end after an offset.
+    #[must_use]
+    pub fn entries_from(&self, offset: Offset) -> &[Entry] {
+        &self.entries[self.entries.partition_point(|entry| entry.end <= offset)..]
+    }
+
+    /// The leader epoch of the last batch.
+    #[must_use]
+    pub fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.last().map(|(epoch, _)| *epoch)
+    }
+
+    /// Removes the records below `start`. A head without entries can also move backwards.
+    pub fn start_at(&mut self, start: Offset) {
+        if !self.entries.is_empty() && start <= self.start {
+            return;
+        }
+        self.start = start;
+        self.entries.retain(|entry| entry.end > start);
+        self.aborted.retain(|aborted| aborted.last >= start);
+        let expired = self.epochs.partition_point(|(_, first)| *first <= start).saturating_sub(1);
+        self.epochs.drain(..expired);
+        if self.entries.is_empty() {
+            (self.end, self.cleaned_to, self.horizon_ms) = (start, Offset::ZERO, i64::MAX);
+            self.epochs.clear();
+            self.aborted.clear();
+        }
+    }
+
+    /// Adds an object that begins at `end`, with the leader epochs of its batches.
+    ///
+    /// # Panics
+    /// The object does not begin there.
+    pub fn append(&mut self, entry: Entry, epochs: &[(LeaderEpoch, Offset)], last_header_crc: u32) {
+        assert!(entry.base() == self.end && entry.end > self.end, "objects follow each other");
+        for &(epoch, start) in epochs {
+            if self.epochs.last().is_none_or(|last| last.0 < epoch && last.1 < start) {
+                self.epochs.push((epoch, start));
+            }
+        }
+        (self.end, self.last_header_crc) = (entry.end, last_header_crc);
+        self.entries.push(entry);
+    }
+
+    /// The log start offset after retention. `unuploaded_bytes` are the local bytes above `end`, so
+    /// that a record in both tiers counts once. As with segments, an object is deleted by size only if
+    /// the rest still reaches the limit, and by age only if it was not written recently either.
+    #[must_use]
+    pub fn retained(
+        &self,
+        start: Offset,
+        retention: Retention,
+        unuploaded_bytes: u64,
+        now_ms: i64,
+    ) -> Offset {
+        let entries = self.entries_from(start);
+        let mut left = unuploaded_bytes + entries.iter().map(|entry| entry.data_bytes).sum::<u64>();
+        let is_old = |ms: i64| retention.age_ms.is_some_and(|age| now_ms.saturating_sub(ms) > age);
+        let deleted = entries.iter().take_while(|entry| {
+            left -= entry.data_bytes;
+            retention.bytes.is_some_and(|limit| left >= limit)
+                || is_old(entry.max_timestamp) && is_old(entry.written_ms)
+        });
+        deleted.last().map_or(start, |entry| entry.end)
+    }
+
+    /// Whether the entries cover exactly the offsets of the head.
+    #[must_use]
+    pub fn is_consistent(&self) -> bool {
+        let (Some(first), Some(last)) = (self.entries.first(), self.entries.last()) else {
+            return self.start == self.end;
+        };
+        self.entries.iter().all(|entry| entry.base() < entry.end)
+            && self.entries.is_sorted_by(|before, entry| before.end == entry.base())
+            && (first.base()..first.end).contains(&self.start)
+            && last.end == self.end
+            && self.epochs.last().is_some_and(|(_, start)| *start < self.end)
+    }
+
+    /// The bytes of the object.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let (mut out, Writer { generation, epoch, token }) = (Encoder::new(MAGIC), self.writer);
+        out.u32(generation).u32(epoch.0 as u32).i64(token as i64);
+        out.i64(self.sequence as i64).u32(self.is_closed.into());
+        out.i64(self.start.0).i64(self.end.0).i64(self.local_start.0).u32(self.last_header_crc);
+        out.i64(self.cleaned_to.0).i64(self.horizon_ms).epochs(&self.epochs).aborted(&self.aborted);
+        out.count(self.entries.len());
+        for entry in &self.entries {
+            entry.name.encode(&mut out);
+            out.i64(entry.end.0).i64(entry.data_bytes as i64);
+            out.u32(entry.snapshot_bytes).u32(entry.footer_bytes);
+            out.i64(entry.max_timestamp).i64(entry.written_ms);
+        }
+        out.finish()
+    }
+
+    /// Returns `None` for a corrupt object.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut from = Decoder::new(MAGIC, bytes)?;
+        let (generation, epoch) = (from.u32()?, LeaderEpoch(from.u32()? as i32));
+        let head = Self {
+            writer: Writer { generation, epoch, token: from.i64()? as u64 },
+            sequence: u64::try_from(from.i64()?).ok()?,
+            is_closed: from.u32()? != 0,
+            start: from.offset()?,
+            end: from.offset()?,
+            local_start: from.offset()?,
+            last_header_crc: from.u32()?,
+            cleaned_to: from.offset()?,
+            horizon_ms: from.i64()?,
+            epochs: from.epochs()?,
+            aborted: from.aborted()?,
+            entries: from.list(Entry::decode)?,
+        };
+        from.finish(head).filter(Self::is_consistent)
+    }
+}

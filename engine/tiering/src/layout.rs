@@ -1,0 +1,155 @@
+//! The keys of one cluster's objects, relative to the prefix of the store's URL.
+
+use crate::encoding::{Decoder, Encoder};
+use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
+use std::fmt::{self, Write as _};
+
+const HEAD: &str = "head";
+
+/// The directory of a cluster. A restored cluster continues in the directory of its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Layout {
+    directory: String,
+}
+
+/// The name of a data object, which is never used twice. It shows which writer created the object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectName {
+    /// The writer's generation.
+    pub generation: u32,
+    /// The writer's leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The first offset.
+    pub base: Offset,
+    /// Distinguishes the attempts of one writer.
+    pub random: u64,
+}
+
+/// What a key in a partition's directory names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartitionKey {
+    /// The head.
+    Head,
+    /// A data object.
+    Object(ObjectName),
+}
+
+impl fmt::Display for ObjectName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { generation, epoch, base, random } = self;
+        write!(out, "{generation}-{}-{:020}-{random:016x}.data", epoch.0, base.0)
+    }
+}
+
+impl ObjectName {
+    fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.strip_suffix(".data")?.split('-');
+        let name = Self {
+            generation: parts.next()?.parse().ok()?,
+            epoch: LeaderEpoch(parts.next()?.parse().ok()?),
+            base: Offset(parts.next()?.parse().ok()?),
+            random: u64::from_str_radix(parts.next()?, 16).ok()?,
+        };
+        (name.to_string() == text).then_some(name)
+    }
+
+    pub(crate) fn encode(&self, out: &mut Encoder) {
+        out.u32(self.generation).u32(self.epoch.0 as u32).i64(self.base.0).i64(self.random as i64);
+    }
+
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Option<Self> {
+        let (generation, epoch) = (from.u32()?, LeaderEpoch(from.u32()? as i32));
+        Some(Self { generation, epoch, base: from.offset()?, random: from.i64()? as u64 })
+    }
+}
+
+impl Layout {
+    /// The directory of a cluster id. Bytes that not every store allows in a key are escaped.
+    #[must_use]
+    pub fn of(cluster_id: &str) -> Self {
+        let mut directory = String::new();
+        for byte in cluster_id.bytes() {
+            match byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+                true => directory.push(char::from(byte)),
+                false => _ = write!(directory, ".{byte:02x}"),
+            }
+        }
+        Self { directory }
+    }
+
+    /// The prefix of all keys of the cluster.
+    #[must_use]
+    pub fn prefix(&self) -> String {
+        format!("{}/", self.directory)
+    }
+
+    /// The key of the `Owner`.
+    #[must_use]
+    pub fn owner(&self) -> String {
+        format!("{}/owner", self.directory)
+    }
+
+    /// The prefix of the snapshots of topics, ACLs and group offsets.
+    #[must_use]
+    pub fn state_prefix(&self) -> String {
+        format!("{}/state/", self.directory)
+    }
+
+    /// The prefix of the markers of deleted topics.
+    #[must_use]
+    pub fn deleted_prefix(&self) -> String {
+        format!("{}/deleted/", self.directory)
+    }
+
+    /// The marker of a topic that was deleted on this day since the Unix epoch.
+    #[must_use]
+    pub fn deleted(&self, topic: TopicId, day: i64) -> String {
+        format!("{}{topic}.{day}", self.deleted_prefix())
+    }
+
+    /// The topic and the day of a marker's key.
+    #[must_use]
+    pub fn parse_deleted(&self, key: &str) -> Option<(TopicId, i64)> {
+        let (topic, day) = key.strip_prefix(&self.deleted_prefix())?.split_once('.')?;
+        Some((TopicId::parse(topic)?, day.parse().ok()?))
+    }
+
+    /// The prefix of all partitions of a topic.
+    #[must_use]
+    pub fn topic_prefix(&self, topic: TopicId) -> String {
+        format!("{}/{topic}/", self.directory)
+    }
+
+    /// The prefix of a partition's head and objects.
+    #[must_use]
+    pub fn partition_prefix(&self, id: TopicPartition) -> String {
+        format!("{}{}/", self.topic_prefix(id.topic_id), id.partition.0)
+    }
+
+    /// The key of a partition's `Head`.
+    #[must_use]
+    pub fn head(&self, id: TopicPartition) -> String {
+        self.partition_prefix(id) + HEAD
+    }
+
+    /// The key of a data object.
+    #[must_use]
+    pub fn object(&self, id: TopicPartition, name: ObjectName) -> String {
+        format!("{}{name}", self.partition_prefix(id))
+    }
+
+    /// The meaning of a key. Other keys are not Weir's, and are never deleted.
+    #[must_use]
+    pub fn parse(&self, key: &str) -> Option<(TopicPartition, PartitionKey)> {
+        let mut parts = key.strip_prefix(&self.prefix())?.splitn(3, '/');
+        let topic_id = TopicId::parse(parts.next()?)?;
+        let id = TopicPartition {
+            topic_id,
+            partition: model::PartitionIndex(parts.next()?.parse().ok()?),
+        };
+        match key.strip_prefix(&self.partition_prefix(id))? {
+            HEAD => Some((id, PartitionKey::Head)),
+            name => Some((id, PartitionKey::Object(ObjectName::parse(name)?))),
+        }
+    }
+}
