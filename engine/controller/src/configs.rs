@@ -8,7 +8,7 @@ use metadata::alterations::{
 };
 use metadata::changes::{Refusal, change_settings};
 use metadata::effective_config::{EffectiveConfig, SettingValues};
-use metadata::{group_settings, topic_settings};
+use metadata::{group_settings, tiering_settings, topic_settings};
 use model::ErrorCode;
 use std::collections::BTreeSet;
 use wire::messages::{
@@ -150,6 +150,9 @@ impl Controller {
         let lags = |on_broker| EffectiveConfig { on_topic, on_broker }.check_together();
         // An existing contradiction must not block unrelated changes, such as throttles.
         if let (Ok(()), Err(why)) = (lags(&before), lags(&after)) {
+            return Err((ErrorCode::InvalidConfig, why));
+        }
+        if let [Ok(()), Err(why)] = [&before, &after].map(tiering_settings::check_defaults) {
             return Err((ErrorCode::InvalidConfig, why));
         }
         if rejects_every_client(&after) && !rejects_every_client(&before) {

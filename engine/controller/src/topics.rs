@@ -139,7 +139,7 @@ impl Controller {
             );
             return Err((ErrorCode::InvalidTopicException, why));
         }
-        let settings = new_topics::settings_of(&topic.configs, on_brokers)?;
+        let settings = new_topics::settings_of(&topic.name, &topic.configs, on_brokers)?;
         let replicas = match &topic.assignments[..] {
             [] => {
                 let factor = topic.replication_factor.unwrap_or(self.defaults.replication_factor);

@@ -39,7 +39,7 @@ pub use groups_shown::GroupFigures;
 pub use log_record::LogRecord;
 pub use placement::{legacy_partition_of_name, partition_of_name};
 pub use rebalance_event::RebalanceEvent;
-pub use records::{OffsetCommitValue, StoredRecord, read_record};
+pub use records::{OffsetCommitValue, StoredRecord, offset_record, read_record};
 pub use relocation::{
     CollectedNames, NameRecords, PlannedBatch, PlannedMove, StateTopic, TimedRecord, plan_move,
 };

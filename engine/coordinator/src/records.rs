@@ -99,7 +99,8 @@ fn group_key(group: &str) -> Vec<u8> {
 }
 
 /// The record of a committed offset, or of its end.
-pub(crate) fn offset_record(
+#[must_use]
+pub fn offset_record(
     group: &str,
     topic: &str,
     partition: i32,

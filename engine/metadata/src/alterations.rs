@@ -31,6 +31,11 @@ const SUBTRACT: i8 = 3;
 /// The setting that holds back moves between the directories of a broker.
 pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The limit on a broker's uploads to the object store (KIP-956).
+pub const REMOTE_COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+/// The limit on a broker's downloads from the object store (KIP-956).
+pub const REMOTE_FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
+
 /// The limit on connections to the broker.
 pub const CONNECTIONS_MAX: &str = "max.connections";
 /// The time for which the broker gathers batches for a caught-up consumer.
@@ -97,6 +102,20 @@ const OF_BROKERS: &[TopicSetting] = &[
         default: "9223372036854775807",
         kind: Kind::Number(0, i64::MAX),
         about: "The maximum bytes per second that a broker moves between its log directories",
+    },
+    TopicSetting {
+        name: REMOTE_COPY_RATE,
+        from_broker: None,
+        default: "9223372036854775807",
+        kind: Kind::Number(1, i64::MAX),
+        about: "The maximum bytes per second that a broker uploads to the object store",
+    },
+    TopicSetting {
+        name: REMOTE_FETCH_RATE,
+        from_broker: None,
+        default: "9223372036854775807",
+        kind: Kind::Number(1, i64::MAX),
+        about: "The maximum bytes per second that a broker downloads from the object store",
     },
 ];
 

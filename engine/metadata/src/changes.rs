@@ -1,6 +1,7 @@
 //! The rules for changing topics that the controller and the broker share.
 
 use crate::effective_config::{EffectiveConfig, SettingValues};
+use crate::tiering_settings;
 use model::limits::PARTITIONS_MAX;
 use model::{ErrorCode, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -65,11 +66,13 @@ pub fn change_settings(
     is_internal: bool,
     change: impl FnOnce(&mut SettingValues) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
-    let before = set.get("cleanup.policy").cloned();
+    let before = set.clone();
     change(set)?;
     let in_force = EffectiveConfig { on_topic: set, on_broker };
     in_force.check_together().map_err(|why| (ErrorCode::InvalidConfig, why))?;
-    if is_internal && set.get("cleanup.policy") != before.as_ref() {
+    tiering_settings::check_change(&before, set, on_broker, is_internal)
+        .map_err(|why| (ErrorCode::InvalidConfig, why))?;
+    if is_internal && set.get("cleanup.policy") != before.get("cleanup.policy") {
         let why = "the cleanup.policy of an internal topic cannot be changed";
         return Err((ErrorCode::InvalidConfig, why.to_owned()));
     }

@@ -48,6 +48,8 @@ pub struct Cluster {
     pub features: BTreeMap<String, i16>,
     /// Who may log in, and do what.
     pub secured: Arc<SecurityMetadata>,
+    /// The topics that records have deleted, if the reader of the log collects them.
+    pub(crate) removed_topics: Option<Vec<TopicId>>,
     begun: Begun,
 }
 
@@ -80,6 +82,7 @@ impl Cluster {
                 let gone = self.topics.remove(&record.topic_id);
                 let gone = gone.ok_or_else(|| unknown(record.topic_id))?;
                 self.on_topics.remove(&*gone.name);
+                self.removed_topics.iter_mut().for_each(|removed| removed.push(record.topic_id));
             }
             R::PartitionRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);

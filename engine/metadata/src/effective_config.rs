@@ -1,7 +1,9 @@
 //! The effective configuration of a topic, and the write, retention and compaction rules derived
 //! from it.
 
-use crate::topic_settings::{TopicSetting, default_name, setting};
+use crate::topic_settings::{
+    COPY_DISABLE, DELETE_ON_DISABLE, TIERED, TopicSetting, default_name, setting,
+};
 use model::limits::SEGMENT_BYTES_MAX;
 use model::{Compression, LogSettings, Retention};
 use partition::Durability;
@@ -86,6 +88,24 @@ pub struct CompactionRules {
     pub delete_retention_ms: i64,
 }
 
+/// Whether and when a topic's records move to the object store.
+///
+/// The rules follow from the topic's settings alone, so they also hold on a broker without a store.
+#[derive(Clone, Copy, Debug)]
+pub struct TieringRules {
+    /// `remote.storage.enable`.
+    pub is_enabled: bool,
+    /// Tiering is enabled, and `remote.log.copy.disable` is not.
+    pub copies: bool,
+    /// `remote.log.delete.on.disable`.
+    pub deletes_on_disable: bool,
+    /// How much of the uploaded records stays local, whatever the `cleanup.policy`.
+    pub local_retention: Retention,
+    /// Records are uploaded once they are beyond either limit, and so never if neither is set.
+    /// With `None` they are uploaded without a lag.
+    pub copy_lag: Option<Retention>,
+}
+
 /// The topic settings that determine when records are fsynced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flushing {
@@ -156,6 +176,17 @@ impl EffectiveConfig<'_> {
     #[must_use]
     pub fn number(self, name: &str) -> i64 {
         self.text(name).parse().expect("checked when set")
+    }
+
+    pub(crate) fn flag(self, name: &str) -> bool {
+        self.text(name) == "true"
+    }
+
+    /// A setting in force as `NAME=VALUE`, under the name by which the operator can change it.
+    pub(crate) fn assignment(self, name: &str) -> String {
+        let setting = setting(name).expect("a declared setting");
+        let Value { name, value, .. } = self.value_of(setting);
+        format!("{name}={value}")
     }
 
     fn has_policy(self, policy: &str) -> bool {
@@ -238,6 +269,33 @@ impl EffectiveConfig<'_> {
             lag_ms_max: self.number("max.compaction.lag.ms"),
             delete_retention_ms: self.number("delete.retention.ms"),
         })
+    }
+
+    /// The rules for tiered storage.
+    #[must_use]
+    pub fn tiering(self) -> TieringRules {
+        let (is_enabled, is_read_only) = (self.flag(TIERED), self.flag(COPY_DISABLE));
+        let local = |local, total| match self.number(local) {
+            limit if limit == -2 || is_read_only => self.number(total),
+            limit => limit,
+        };
+        let local_ms = local("local.retention.ms", "retention.ms");
+        let local_bytes = local("local.retention.bytes", "retention.bytes");
+        let lag = |name, local| Some(self.number(name)).filter(|lag| *lag >= 0).unwrap_or(local);
+        let lag_ms = lag("remote.copy.lag.ms", local_ms);
+        let lag_bytes = lag("remote.copy.lag.bytes", local_bytes);
+        let has_lag = lag_ms != 0 && lag_bytes != 0;
+        let limits = |age_ms: i64, bytes: i64| Retention {
+            age_ms: (age_ms >= 0).then_some(age_ms),
+            bytes: u64::try_from(bytes).ok(),
+        };
+        TieringRules {
+            is_enabled,
+            copies: is_enabled && !is_read_only,
+            deletes_on_disable: self.flag(DELETE_ON_DISABLE),
+            local_retention: limits(local_ms, local_bytes),
+            copy_lag: has_lag.then(|| limits(lag_ms, lag_bytes)),
+        }
     }
 
     /// How much of its logs is kept.

@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::standalone::StoredRecords;
 
 use crate::effective_config::{
-    CompactionRules, EffectiveConfig, Flushing, SettingValues, WriteRules,
+    CompactionRules, EffectiveConfig, Flushing, SettingValues, TieringRules, WriteRules,
 };
 use crate::security::SecurityMetadata;
 use crate::throttled::ThrottledReplicas;
@@ -18,9 +18,6 @@ use partition::Replication;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use wire::metadata_records::LOST;
-
-/// The setting of topics whose old records are in remote storage (KIP-405).
-pub const TIERED: &str = "remote.storage.enable";
 
 /// Where partitions are put: on one node all of them on itself, led by it in the epoch of its start.
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +67,8 @@ pub struct TopicImage {
     pub compaction: Option<CompactionRules>,
     /// Nothing of them is deleted but what a newer record of its key replaces.
     pub only_compacts: bool,
+    /// Whether and when its records move to the object store. An internal topic's never do.
+    pub tiering: TieringRules,
     /// `min.insync.replicas`.
     pub in_sync_min: usize,
     /// `weir.durability`, `flush.messages` and `flush.ms` in force.
@@ -103,6 +102,10 @@ impl TopicImage {
             None => ThrottledReplicas::None,
         };
         let in_sync_min = in_force.number("min.insync.replicas");
+        let mut tiering = in_force.tiering();
+        if is_internal(name) {
+            (tiering.is_enabled, tiering.copies) = (false, false);
+        }
         Self {
             id,
             name: name.clone(),
@@ -113,6 +116,7 @@ impl TopicImage {
             retention: in_force.retention(),
             compaction: in_force.compaction(),
             only_compacts: in_force.only_compacts(),
+            tiering,
             in_sync_min: usize::try_from(in_sync_min).unwrap_or(1),
             flushing: in_force.flushing(),
             throttled_leaders: throttled("leader.replication.throttled.replicas"),
@@ -155,8 +159,6 @@ impl TopicImage {
 /// All topics. Shared by reference between shards; never changed, only replaced.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
-    /// Topics of which other brokers keep the older records in remote storage (KIP-405).
-    pub tiered: BTreeSet<TopicId>,
     /// By name.
     pub by_name: BTreeMap<TopicName, Arc<TopicImage>>,
     /// By id.
@@ -392,16 +394,6 @@ impl MetadataImage {
                 let (value, why) = topic_settings::nearest(name, value);
                 settings.extend(value.map(|value| (name.clone(), value)));
                 unknown.extend(why.map(|why| format!("topic {}: {why}", topic.name)));
-            }
-            let set = cluster.on_topics.get(&*topic.name).and_then(|set| set.get(TIERED));
-            if set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-                image.tiered.insert(*id);
-                unknown.push(format!(
-                    "topic {} is tiered ({TIERED}), which is not supported: this broker \
-                     replicates only the partitions for which it is already in the ISR; cancel \
-                     reassignments to this broker, and move its replicas of the topic away",
-                    topic.name
-                ));
             }
             let is_same = |known: &TopicImage| {
                 has_same_defaults && known.partitions.iter().eq(topic.partitions.values())

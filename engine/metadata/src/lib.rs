@@ -22,5 +22,6 @@ pub mod security;
 pub mod security_changes;
 pub mod standalone;
 pub mod throttled;
+pub mod tiering_settings;
 pub mod topic_settings;
 pub mod transactions;

@@ -112,6 +112,19 @@ impl MetadataLog {
         Ok(changed)
     }
 
+    /// As `commit`, and also returns the topics that these records delete.
+    ///
+    /// # Errors
+    /// As `commit`.
+    pub fn commit_noting_deletions(
+        &mut self,
+        high_watermark: i64,
+    ) -> Result<(bool, Vec<model::TopicId>), String> {
+        self.cluster.removed_topics = Some(Vec::new());
+        let changed = self.commit(high_watermark)?;
+        Ok((changed, self.cluster.removed_topics.take().unwrap_or_default()))
+    }
+
     /// Takes a snapshot's file in place of all records before its end.
     ///
     /// # Errors

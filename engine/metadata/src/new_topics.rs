@@ -2,6 +2,7 @@
 
 use crate::changes::Refusal;
 use crate::effective_config::{EffectiveConfig, SettingValues};
+use crate::tiering_settings;
 use crate::topic_settings::{self, TOPIC_SETTINGS};
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use wire::messages::{CreatableTopicConfig, CreatableTopicConfigResult};
 /// # Errors
 /// A setting is not known, has no such value, or contradicts another one.
 pub fn settings_of(
+    topic: &str,
     configs: &[CreatableTopicConfig],
     on_broker: &SettingValues,
 ) -> Result<SettingValues, Refusal> {
@@ -27,6 +29,8 @@ pub fn settings_of(
         settings.insert(name.clone(), value);
     }
     EffectiveConfig { on_topic: &settings, on_broker }.check_together().map_err(invalid)?;
+    let (before, is_internal) = (SettingValues::new(), topic_settings::is_internal(topic));
+    tiering_settings::check_change(&before, &settings, on_broker, is_internal).map_err(invalid)?;
     Ok(settings)
 }
 

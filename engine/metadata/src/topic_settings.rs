@@ -30,8 +30,6 @@ pub enum Kind {
     Version,
     /// true or false.
     Flag,
-    /// false: there is nothing to turn on.
-    Off,
     /// One of these words.
     Word(&'static [&'static str]),
     /// Some of these words, with commas.
@@ -53,7 +51,7 @@ impl Kind {
     #[must_use]
     pub fn code(&self) -> i8 {
         match self {
-            Self::Flag | Self::Off => 1,
+            Self::Flag => 1,
             Self::Word(_)
             | Self::Version
             | Self::Start
@@ -99,7 +97,6 @@ impl Kind {
                 }
             }
             Self::Flag => one_of(&["true", "false"], &value.to_ascii_lowercase()),
-            Self::Off => one_of(&["false"], &value.to_ascii_lowercase()),
             Self::Replicas => {
                 let is_pair = |pair: &str| {
                     let numbers = pair.split_once(':');
@@ -175,6 +172,13 @@ const NEVER: &str = "9223372036854775807";
 /// The setting of a topic that may be a dead letter queue.
 pub const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 
+/// The setting that moves a topic's old records to the object store (KIP-405).
+pub const TIERED: &str = "remote.storage.enable";
+/// The setting that stops the uploads of a tiered topic (KIP-950).
+pub const COPY_DISABLE: &str = "remote.log.copy.disable";
+/// The setting that allows tiering to be disabled, which deletes the remote data (KIP-950).
+pub const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
 macro_rules! topic_settings {
     ($($name:expr, $from:expr, $default:expr, $kind:expr, $about:literal;)*) => {
         /// Every setting of a topic, in the order of their names.
@@ -219,8 +223,12 @@ topic_settings! {
     "leader.replication.throttled.replicas", None, "", Kind::Replicas,
         "The replicas (PARTITION:BROKER,... or *) to which leader.replication.throttled.rate \
          applies when they serve followers outside the ISR";
-    "local.retention.bytes", None, "-2", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
-    "local.retention.ms", None, "-2", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
+    "local.retention.bytes", Some("log.local.retention.bytes"), "-2", Kind::Number(-2, MAX),
+        "The broker deletes the oldest uploaded segments of a tiered partition from its disk above \
+         this size; -2 means retention.bytes, and -1 means no limit";
+    "local.retention.ms", Some("log.local.retention.ms"), "-2", Kind::Number(-2, MAX),
+        "The broker deletes uploaded segments of a tiered partition from its disk after this time; \
+         -2 means retention.ms, and -1 means no limit";
     "max.compaction.lag.ms", Some("log.cleaner.max.compaction.lag.ms"), NEVER, Kind::Number(1, MAX),
         "The approximate maximum time before compaction removes a superseded record";
     "max.decompressed.message.bytes", None, "2147483639", Kind::Number(1, 2_147_483_639),
@@ -246,11 +254,20 @@ topic_settings! {
         "The minimum ISR size at which the leader accepts acks=all writes";
     "preallocate", None, "false", Kind::Flag,
         "Has no effect: the broker always preallocates space";
-    "remote.copy.lag.bytes", None, "-1", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
-    "remote.copy.lag.ms", None, "0", Kind::Number(-2, MAX), "Has no effect: tiered storage is not supported";
-    "remote.log.copy.disable", None, "false", Kind::Flag, "Has no effect: tiered storage is not supported";
-    "remote.log.delete.on.disable", None, "false", Kind::Flag, "Has no effect: tiered storage is not supported";
-    "remote.storage.enable", None, "false", Kind::Off, "Tiered storage is not supported";
+    "remote.copy.lag.bytes", Some("log.remote.copy.lag.bytes"), "-1", Kind::Number(-2, MAX),
+        "The leader delays an upload until this many newer bytes follow it, or until \
+         remote.copy.lag.ms is reached; 0 means no delay, and a negative value means \
+         local.retention.bytes";
+    "remote.copy.lag.ms", Some("log.remote.copy.lag.ms"), "0", Kind::Number(-2, MAX),
+        "The leader delays an upload until the records are this old, or until \
+         remote.copy.lag.bytes is reached; 0 means no delay, and a negative value means \
+         local.retention.ms";
+    COPY_DISABLE, None, "false", Kind::Flag,
+        "Whether a tiered topic stops uploading; its remote data stays readable until it expires";
+    DELETE_ON_DISABLE, None, "false", Kind::Flag,
+        "Whether remote.storage.enable may be set to false, which deletes the topic's remote data";
+    TIERED, None, "false", Kind::Flag,
+        "Whether the topic's old records move to the object store that weir.remote.storage.url names";
     "retention.bytes", Some("log.retention.bytes"), "-1", Kind::Number(i64::MIN, MAX),
         "The broker deletes the oldest segments of a partition above this size; a negative value \
          means no limit";
@@ -395,7 +412,7 @@ mod tests {
         for (name, expected) in [
             ("cleanup.policy", ": delete or compact is expected"),
             ("weir.durability", ": acks, memory, os or disk is expected"),
-            ("remote.storage.enable", ": false is expected"),
+            ("remote.storage.enable", ": true or false is expected"),
         ] {
             let error = read(name, "Compact").unwrap_err();
             assert!(error.ends_with(expected), "{error}");
@@ -408,10 +425,9 @@ mod tests {
         assert_eq!(nearest("retention.ms", "7"), (Some("7".to_owned()), None));
         assert_eq!(value("segment.bytes", "14"), Some(SEGMENT_BYTES_MIN.to_string()));
         assert_eq!(value("max.message.bytes", "3000000000"), Some(i32::MAX.to_string()));
-        let (none, why) = nearest("remote.storage.enable", "true");
-        assert!(
-            none.is_none() && why.is_some_and(|why| why.contains("remote.storage.enable=true"))
-        );
+        assert_eq!(value(TIERED, " TRUE"), Some("true".to_owned()));
+        let (none, why) = nearest("compression.type", "brotli");
+        assert!(none.is_none() && why.is_some_and(|why| why.contains("compression.type=brotli")));
         let many = vec!["1234:1001"; 2000].join(",");
         assert!(many.len() > SETTING_BYTES_MAX);
         assert_eq!(value("leader.replication.throttled.replicas", &many), Some(many.clone()));

@@ -18,11 +18,15 @@ pub use journal::journal::Journal;
 pub use journal::known::{JournalStart, KnownJournal, KnownJournals};
 pub use journal::replay::{PartitionNotes, Replay, replay, replay_known};
 pub use log::cache_budget::CacheBudget;
-pub use log::compact::{AbortedSpan, CompactionDone, CompactionPlan, Dirt};
+pub use log::compact::{
+    AbortedSpan, CleanedBatches, Cleaning, CompactionDone, CompactionPlan, Dirt,
+};
 pub use log::handover::LogHandover;
+pub use log::key_map::KeyMap;
 pub use log::left_tails::LeftTails;
 pub use log::log::{Flushed, Log, Read, TimestampOffset};
 pub use log::moving::Copied;
 pub use log::open::Recovered;
+pub use log::read::find_in_batch;
 pub use log::refill::Refilled;
 pub use log::tail_cache::TailCache;

@@ -1,6 +1,6 @@
 //! The command line of `weir`.
 
-use crate::{admin, doctor, output, recovery, serve, tools};
+use crate::{admin, doctor, output, recovery, remote, serve, tools};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
@@ -38,6 +38,7 @@ pub fn command() -> Command {
         .subcommand(inspect_command())
         .subcommand(repair_command())
         .subcommands(recovery::commands())
+        .subcommand(remote::command())
         .subcommand(completion)
         .subcommand(man)
         .subcommand(Command::new("version").about("Print the version and the commit"));
@@ -120,14 +121,15 @@ fn repair_command() -> Command {
 }
 
 /// Runs the program with these arguments. Exit codes: 0 done or stopped as asked, 1 could not start
-/// or go on, or the cluster refused, 2 wrong usage or settings, 3 damage found (`inspect`, `repair`).
+/// or go on, or the cluster refused, 2 wrong usage or settings, 3 damage found (`inspect`, `repair`,
+/// `remote check`).
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     output::exit_code(run(args.into_iter().collect()))
 }
 
 fn run(args: Vec<OsString>) -> ExitCode {
-    let takes_secrets =
-        args.iter().skip(1).any(|word| word == "serve" || word == "doctor" || word == "user");
+    let with_secrets = ["serve", "doctor", "remote", "user"];
+    let takes_secrets = args.iter().skip(1).any(|word| with_secrets.iter().any(|one| word == one));
     let secrets = Secrets::of(&args);
     let matches = match command().try_get_matches_from(serve::with_kafka_flags(args)) {
         Ok(matches) => matches,
@@ -181,6 +183,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
         }
         ("serve", args) => serve::run(args),
         ("doctor", args) => doctor::run(args),
+        ("remote", args) => remote::run(args),
         ("ui", args) => crate::ui::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
     }

@@ -10,6 +10,7 @@ pub mod man;
 mod output;
 mod readiness;
 mod recovery;
+mod remote;
 mod serve;
 mod tools;
 mod ui;

@@ -107,7 +107,7 @@ pub(crate) fn with_settings(command: Command) -> Command {
 
 /// Rewrites the flags of settings that `--help` does not list, such as `--broker.id 1`, as overrides.
 pub(crate) fn with_kafka_flags(args: Vec<OsString>) -> Vec<OsString> {
-    if args.get(1).is_none_or(|command| command != "serve" && command != "doctor") {
+    if args.get(1).is_none_or(|name| name != "serve" && name != "doctor" && name != "remote") {
         return args;
     }
     let is_unlisted = |flag: &&str| {

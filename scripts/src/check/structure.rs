@@ -15,14 +15,14 @@ pub(crate) const FUNCTION_LINES_MAX: usize = 70;
 const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 /// By how many lines all longer ones of a crate together may exceed that.
 const LONG_FUNCTIONS: &[(&str, usize)] =
-    &[("engine/runtime", 0), ("loadgen", 98), ("benches", 18), ("scripts", 2)];
+    &[("engine/runtime", 0), ("loadgen", 97), ("benches", 18), ("scripts", 2)];
 
 /// The top-level modules of a crate, lowest first. Each may import only those before it.
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
-        "observe config network fetch partitions shard cluster replication metadata coordinators \
-         share_groups shadow api server",
+        "observe config quotas network fetch archive partitions shard cluster replication remote \
+         metadata coordinators share_groups shadow state_snapshots restore api server",
     ),
     (
         "loadgen",

@@ -3,6 +3,7 @@
 //! Handlers use these views instead of the shard, so they need not know which shard owns what.
 
 use crate::api::authorizer::Authorizer;
+use crate::archive::failure::Failure;
 use crate::cluster::forward;
 use crate::cluster::peers;
 use crate::coordinators::groups::{self, partition_for_group};
@@ -12,6 +13,7 @@ use crate::coordinators::transactions::{self, Target, TransactionLog};
 use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, Writer};
+use crate::remote::lookup;
 use crate::replication::log_dir_mover;
 use crate::shard::moves::Stored;
 use crate::shard::node::Node;
@@ -42,6 +44,7 @@ use share_partition::ShareCounts;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use storage::TimestampOffset;
 use wire::api_key::{Api, ApiKey};
 use wire::messages::{
     CreatableTopic, Message, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
@@ -171,6 +174,22 @@ impl<'a> Partitions<'a> {
         self.0.call_owner(id, on_owner).await
     }
 
+    /// As `at`, for work that may also need the records in the bucket.
+    pub(crate) async fn at_owner<T: Send + 'static, F>(
+        self,
+        id: TopicPartition,
+        body: impl FnOnce(Tiers, Rc<HostedPartition>) -> F + Send + 'static,
+    ) -> Result<T, ErrorCode>
+    where
+        F: Future<Output = T> + 'static,
+    {
+        let on_owner = move |owner: Rc<Shard>| async move {
+            let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
+            Ok(body(Tiers(owner), hosted).await)
+        };
+        self.0.call_owner(id, on_owner).await
+    }
+
     /// Looks at a partition that is here, also if it only follows.
     ///
     /// # Errors
@@ -212,7 +231,7 @@ impl<'a> Partitions<'a> {
         let on_owner = move |owner: Rc<Shard>| async move {
             let hosted = owner.hosted(id).ok_or_else(|| owner.why_absent(id))?;
             hosted.check_writable()?;
-            let before = hosted.log.log_start();
+            let before = hosted.log_start();
             let start = hosted.delete_records(offset).await?;
             hosted.wake_copies(&*owner);
             Ok(before..start)
@@ -267,6 +286,39 @@ impl<'a> Partitions<'a> {
             (true, _) => Writer::Coordinator,
         };
         transactions::mark(self.0, marker, partitions, writer).await
+    }
+}
+
+/// A handler's lookups over the local and the remote records of a shard's partitions.
+pub(crate) struct Tiers(Rc<Shard>);
+
+impl Tiers {
+    /// Whether this broker tiers the partition's topic.
+    pub(crate) fn is_tiered(&self, hosted: &HostedPartition) -> bool {
+        self.0.is_tiered(hosted.id)
+    }
+
+    /// As `lookup::tiered_end`.
+    pub(crate) async fn tiered_end(
+        &self,
+        hosted: &HostedPartition,
+    ) -> Result<Option<Offset>, Failure> {
+        Box::pin(lookup::tiered_end(&self.0, hosted)).await
+    }
+
+    /// As `lookup::max_timestamp`.
+    pub(crate) async fn max_timestamp(&self, hosted: &HostedPartition) -> Result<i64, Failure> {
+        lookup::max_timestamp(&self.0, hosted).await
+    }
+
+    /// As `lookup::find_timestamp`.
+    pub(crate) async fn find_timestamp(
+        &self,
+        hosted: &HostedPartition,
+        timestamp: i64,
+        below: Offset,
+    ) -> Result<Option<TimestampOffset>, Failure> {
+        lookup::find_timestamp(&self.0, hosted, timestamp, below).await
     }
 }
 

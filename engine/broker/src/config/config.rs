@@ -4,6 +4,7 @@ use crate::config::initial_users::{self, INITIAL_USERS};
 use crate::config::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::config::listeners::{self, ListenerSetting};
 use crate::config::oauth::KeySetConfig;
+use crate::config::remote::RemoteConfig;
 use crate::config::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
 use crate::config::settings::Setting;
 use crate::config::sources::Sources;
@@ -18,6 +19,7 @@ use coordinator::{
 };
 use metadata::features::{CONSUMER_GROUPS, STREAMS_GROUPS};
 use metadata::security::SecurityMetadata;
+use metadata::tiering_settings::SYSTEM_ENABLE;
 use model::BrokerId;
 use runtime::io_backend::IoChoice;
 use std::collections::BTreeMap;
@@ -151,6 +153,7 @@ pub struct Config {
     pub producer_id_expiration_ms: i64,
     pub fetch_sessions_max: usize,
     pub fetch_linger: Duration,
+    pub remote: RemoteConfig,
     pub shadow: Option<ShadowOf>,
     pub member: Option<ClusterConfig>,
     pub controller: Option<ControllerConfig>,
@@ -304,6 +307,7 @@ impl Config {
             producer_id_expiration_ms: number("producer.id.expiration.ms"),
             fetch_sessions_max: number("max.incremental.fetch.session.cache.slots") as usize,
             fetch_linger: Duration::from_millis(number("weir.fetch.linger.ms") as u64),
+            remote: values.remote(roles)?,
             shadow: values.shadow()?,
             member: None,
             controller,
@@ -400,8 +404,11 @@ impl Config {
         let set = self.set.get(setting.name);
         let value = self.derived.get(setting.name).or(set);
         let value = value.map_or(setting.default, String::as_str);
+        if setting.name == SYSTEM_ENABLE && self.remote.store.is_some() {
+            return ("true".to_owned(), set.is_some());
+        }
         // A URL may hold credentials.
-        let is_url = setting.name.ends_with(".url");
+        let is_url = setting.name.ends_with(".url") || setting.name.ends_with(".endpoint");
         (if is_url { model::text::redacted(value) } else { value.to_owned() }, set.is_some())
     }
 }

@@ -15,6 +15,7 @@ mod oauth;
 #[cfg(test)]
 mod oauth_tests;
 pub(crate) mod observability;
+mod remote;
 mod roles;
 mod settings;
 mod sources;
@@ -28,6 +29,7 @@ pub use environment::{Environment, mounted_config_file};
 pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
 pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
+pub use remote::RemoteConfig;
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;

@@ -353,6 +353,74 @@ settings! {
     "Fraction of a log that must be uncompacted (dirty) before the log is compacted. A topic can \
      override it with min.cleanable.dirty.ratio.";
 
+    ["Tiered storage"]
+    "weir.remote.storage.url" = "", Text("URL"),
+    "Object store for topics with remote.storage.enable=true, as s3://BUCKET/PREFIX or \
+     file:///DIR. All brokers of a cluster need the same store. If empty, tiered storage is \
+     disabled.";
+    "weir.remote.storage.endpoint" = "", Text("URL"),
+    "Address of an S3-compatible store, such as https://minio.example:9000. If empty, the broker \
+     uses Amazon S3.";
+    "weir.remote.storage.region" = "", Text("REGION"),
+    "Region of the bucket, for which the broker signs its requests.";
+    "weir.remote.storage.path.style" = "", Text("true|false"),
+    "Whether requests name the bucket in the path instead of the host name. If empty, they do so \
+     when weir.remote.storage.endpoint is set.";
+    "weir.remote.storage.credentials" = "auto", Text("SOURCE"),
+    "Source of the credentials for the store: auto, settings, environment, web-identity, container \
+     or instance. The broker contacts the instance metadata service only with instance.";
+    "weir.remote.storage.access.key.id" = "", Secret("ID"),
+    "Access key ID for the store.";
+    "weir.remote.storage.secret.access.key" = "", Secret("SECRET"),
+    "Secret access key for the store.";
+    "weir.remote.storage.session.token" = "", Secret("TOKEN"),
+    "Session token, if the access key is temporary.";
+    "weir.remote.storage.ca.file" = "", Text("FILE"),
+    "PEM file with the certificates that verify the store. If empty, the system's are used.";
+    "remote.log.storage.system.enable" = "false", Flag,
+    "Whether topics may be tiered. weir.remote.storage.url implies true, so set this only on nodes \
+     that are controllers and not brokers.";
+    "log.local.retention.ms" = "-2", OfTopics("MS"),
+    "Age after which uploaded segments leave the local disk. -2 means the topic's total retention. \
+     A topic can override it with local.retention.ms.";
+    "log.local.retention.bytes" = "-2", OfTopics("BYTES"),
+    "Local partition size above which the oldest uploaded segment leaves the disk. -2 means the \
+     topic's total retention. A topic can override it with local.retention.bytes.";
+    "log.remote.copy.lag.ms" = "0", OfTopics("MS"),
+    "Age at which a delayed upload is due. 0 means no delay, and -1 means the local retention. A \
+     topic can override it with remote.copy.lag.ms.";
+    "log.remote.copy.lag.bytes" = "-1", OfTopics("BYTES"),
+    "Amount of newer data at which a delayed upload is due. 0 means no delay, and -1 means the \
+     local retention. A topic can override it with remote.copy.lag.bytes.";
+    "weir.remote.object.bytes" = "67108864", Long("BYTES", 1024, 1 << 30),
+    "Size at which the leader ends an object and uploads it. The default is reduced to fit the \
+     memory limit.";
+    "weir.remote.uploads.max" = "4", Int("N", 1, 1024),
+    "Maximum number of uploads in progress on the broker. Each holds one object in memory.";
+    "weir.remote.upload.interval.ms" = "3600000", Long("MS", 1, 1 << 40),
+    "Time after which the leader uploads records that do not fill an object. A restore from the \
+     bucket loses the records of up to this time.";
+    "weir.remote.cache.bytes" = "268435456", Long("BYTES", 1 << 20, 1 << 40),
+    "Memory for records that were read from the store, across all shards. The default is reduced \
+     to fit the memory limit.";
+    "weir.remote.delete.delay.ms" = "600000", Long("MS", 0, 1 << 40),
+    "Time for which an expired or replaced object stays in the store, so that readers can finish.";
+    "weir.remote.snapshot.interval.ms" = "300000", Long("MS", 1, 1 << 40),
+    "Interval at which topics, settings, ACLs and group offsets are saved to the store for `weir \
+     remote restore`.";
+    "weir.remote.snapshot.scram.credentials" = "false", Flag,
+    "Whether those snapshots include the salted password hashes of SCRAM users.";
+    "remote.log.manager.task.interval.ms" = "5000", Long("MS", 1, 1 << 40),
+    "Interval at which the broker looks for records to upload, segments to evict and objects to \
+     delete.";
+    "remote.log.manager.copy.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
+    "Throttle for the broker's uploads to the store.";
+    "remote.log.manager.fetch.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
+    "Throttle for the broker's downloads from the store.";
+    "remote.list.offsets.request.timeout.ms" = "30000", Long("MS", 1, 1 << 40),
+    "Time for which a lookup by timestamp waits for the store, unless the request has its own \
+     timeout.";
+
     ["Replication"]
     "min.insync.replicas" = "1", OfTopics("N"),
     "Minimum ISR size at which the leader accepts acks=all writes. A topic can override it with \

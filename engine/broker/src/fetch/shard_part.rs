@@ -243,6 +243,29 @@ impl ShardPart {
         entry.aborted.1 = self.aborted.len() as u32;
     }
 
+    /// The present size of this shard's own part, for `roll_back`.
+    pub(crate) fn mark(&self) -> [usize; 4] {
+        [self.entries.len(), self.aborted.len(), self.pieces.len(), self.bytes]
+    }
+
+    /// Removes everything that was added after the mark.
+    pub(crate) fn roll_back(&mut self, [entries, aborted, pieces, bytes]: [usize; 4]) {
+        self.entries.truncate(entries);
+        self.aborted.truncate(aborted);
+        self.pieces.truncate(pieces);
+        self.bytes = bytes;
+        self.failed = self.entries.iter().any(|entry| entry.result.error != model::ErrorCode::None);
+    }
+
+    /// As `tell_aborted`, for records from the bucket, which come with their aborted transactions.
+    pub(crate) fn add_aborted(&mut self, aborted: &[partition::Aborted]) {
+        self.aborted.extend(aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer.0,
+            first_offset: aborted.first.0,
+        }));
+        self.entries.last_mut().expect("pushed just now").aborted.1 = self.aborted.len() as u32;
+    }
+
     pub(crate) fn push(&mut self, index: u32, mut result: FetchResult, first_piece: usize) {
         let range = first_piece..self.pieces.len();
         result.records_bytes = self.pieces[range.clone()].iter().map(|piece| piece.len()).sum();

@@ -6,6 +6,7 @@ use crate::cluster::registration::see_durability;
 use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
 use crate::metadata::broker_settings;
 use crate::observe::logging::{info, warning};
+use crate::remote::topic_deletion;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use client::{Connection, Fetcher, fetch_snapshot};
@@ -190,7 +191,9 @@ impl MetadataListener {
             return self.log.truncate(parts.epoch, parts.end_offset).map_err(Failure::Stays);
         }
         self.log.append(&found.records.unwrap_or_default())?;
-        let changed = self.log.commit(found.high_watermark).map_err(Failure::Stays)?;
+        let committed = self.log.commit_noting_deletions(found.high_watermark);
+        let (changed, deleted) = committed.map_err(Failure::Stays)?;
+        topic_deletion::note(&self.shard, deleted).await;
         let is_due = self.again_at.is_some_and(|at| clock::now() >= at);
         if changed || is_due || !self.member.is_caught_up.get() {
             self.publish().await?;
@@ -203,6 +206,7 @@ impl MetadataListener {
         let end = self.log.applied();
         self.member.applied.set(end);
         self.shard.node.metadata_end.store(end, Ordering::Relaxed);
+        self.shard.node.cluster.metadata_epoch.store(self.log.applied_epoch(), Ordering::Relaxed);
     }
 
     /// Has every shard see what is committed, once this broker is in it as it is registered now: what was said of the one

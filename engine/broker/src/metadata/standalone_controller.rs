@@ -6,6 +6,7 @@
 use crate::metadata::{catalog_records, catalog_writer};
 use crate::observe::audit;
 use crate::partitions::hosted_partition::ONLY_COPIES;
+use crate::remote::topic_deletion;
 use crate::shard::shard::Shard;
 use controller::requests::{ControllerRequest, QuorumView};
 use controller::state::State;
@@ -114,6 +115,11 @@ async fn store(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refu
     if shard.node.is_shadow() && records.iter().any(catalog_records::is_of_topic_or_group) {
         return Err((ErrorCode::PolicyViolation, ONLY_COPIES.to_owned()));
     }
+    let deleted = records.iter().filter_map(|record| match record {
+        MetadataRecord::RemoveTopicRecord(removed) => Some(removed.topic_id),
+        _ => None,
+    });
+    topic_deletion::note(shard, deleted.collect()).await;
     match catalog_records::only_new_topics(records) {
         Some(topics) if shard.catalogue().store.can_append() => {
             catalog_writer::append(shard, &topics).await

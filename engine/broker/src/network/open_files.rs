@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 const RESERVED: usize = 64;
 /// For each shard's ring and mailbox, and for each of its journals and what is open beside the logs.
 const RESERVED_OF_SHARD: usize = 16;
+/// For each shard's connections to the object store.
+const STORE_CONNECTIONS_OF_SHARD: u64 = 32;
 /// With fewer there is no point in serving.
 pub(crate) const SHARE_MIN: usize = 16;
 /// A broker has some three connections to the active controller, and one more for each of its shards.
@@ -32,6 +34,11 @@ pub(crate) struct OpenFiles {
 /// Connections of a controller in this process, of so many files. Also one that begins alone may get many brokers.
 pub(crate) fn of_controller(limit: u64) -> usize {
     (limit / 8).clamp(SHARE_MIN as u64, OF_CONTROLLER_MAX) as usize
+}
+
+/// The connections to the object store, which take at most a quarter of `limit`.
+pub(crate) fn of_store(limit: u64, shards: usize) -> u64 {
+    (STORE_CONNECTIONS_OF_SHARD * shards as u64).min(limit / 4)
 }
 
 /// Neither logs nor connections.

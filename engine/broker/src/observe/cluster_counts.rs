@@ -5,7 +5,7 @@ use metadata::image::MetadataImage;
 use model::BrokerId;
 use std::fmt::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 /// What shard 0 and the replica fetchers report to the metrics thread.
 #[derive(Default)]
@@ -14,6 +14,8 @@ pub(crate) struct ClusterCounts {
     pub(crate) is_unfenced: AtomicBool,
     /// The broker has applied all metadata that was committed at this time; 0 before the first.
     pub(crate) metadata_as_of_ns: AtomicU64,
+    /// The controller epoch of the last metadata record that the broker has applied.
+    pub(crate) metadata_epoch: AtomicI32,
     isr_shrinks: AtomicUsize,
     isr_expands: AtomicUsize,
     pub(crate) refilled_bytes: AtomicUsize,

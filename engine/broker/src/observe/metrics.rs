@@ -262,6 +262,34 @@ pub const METRICS: &[Metric] = &[
         "Records by which a shadow lags its source cluster. A partition that is not being \
          replicated counts as at least 1.",
     ),
+    // Tiered storage.
+    counter(
+        "weir_remote_requests_total",
+        "operation",
+        "Requests to the object store. Only a broker with a store has the weir_remote metrics.",
+    ),
+    counter("weir_remote_request_errors_total", "operation", "Failed requests to the object store."),
+    counter("weir_remote_bytes_total", "operation", "Bytes sent to or received from the store."),
+    gauge(
+        "weir_remote_upload_lag_bytes",
+        "",
+        "Bytes of the led tiered partitions that are not in the bucket yet.",
+    ),
+    gauge(
+        "weir_remote_upload_lag_seconds",
+        "",
+        "Longest time for which an upload has been due without one succeeding.",
+    ),
+    gauge(
+        "weir_remote_partitions_stalled",
+        "reason",
+        "Replicas whose tiering is paused, by the store, an open transaction, fencing, or a \
+         mismatch between the bucket and the log.",
+    ),
+    gauge("weir_remote_stored_bytes", "", "Size of the led partitions' objects in the bucket."),
+    gauge("weir_remote_cache_bytes", "", "Memory of cached and downloading remote records."),
+    counter("weir_remote_corrupt_objects_total", "", "Reads that found a corrupt object."),
+    counter("weir_remote_bootstraps_total", "", "Replicas that started from the bucket."),
     // Quotas.
     counter(
         "weir_quota_throttled_total",

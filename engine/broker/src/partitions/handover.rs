@@ -3,7 +3,9 @@
 use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
+use crate::partitions::tier::Tier;
 use metadata::effective_config::Flushing;
+use model::Offset;
 use partition::{InSyncReplicas, Leader};
 use std::rc::Rc;
 use storage::Log;
@@ -13,6 +15,8 @@ pub(crate) struct PartitionHandover {
     name: Box<str>,
     leader: Leader,
     producers: ProducerState,
+    /// The arguments of `Tier::new`. The next shard reads the head again.
+    tier: (bool, Option<Offset>),
     refusals: Refusals,
     role: Role,
     in_sync: Option<InSyncReplicas>,
@@ -25,7 +29,11 @@ impl HostedPartition {
     pub(crate) fn is_tied_to_shard(&self) -> bool {
         let has_proposal = self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_proposal);
         let is_faulty = self.producers.in_doubt.get() || self.is_given_up.get();
-        has_proposal || is_faulty || self.is_closing() || self.log.is_tied_to_shard()
+        has_proposal
+            || is_faulty
+            || self.tier.is_working.get()
+            || self.is_closing()
+            || self.log.is_tied_to_shard()
     }
 
     /// Whether nothing waits for it, and no task but its flusher holds it. The caller accounts for
@@ -47,6 +55,7 @@ impl HostedPartition {
             name: self.name.clone(),
             leader: self.leader.borrow().clone(),
             producers: self.producers.hand_over(),
+            tier: (self.tier.has_store, self.tier.start()),
             refusals: self.refusals.hand_over(),
             role: self.role(),
             in_sync: self.in_sync.take(),
@@ -57,8 +66,9 @@ impl HostedPartition {
 
 impl PartitionHandover {
     pub(crate) fn resume(self, log: Rc<Log>) -> Rc<HostedPartition> {
-        let Self { name, leader, producers, refusals, role, in_sync, flushing } = self;
-        let mut hosted = HostedPartition::new(name, leader, log, producers, flushing, role);
+        let Self { name, leader, producers, tier, refusals, role, in_sync, flushing } = self;
+        let tier = Tier::new(tier.0, tier.1);
+        let mut hosted = HostedPartition::new(name, leader, log, producers, tier, flushing, role);
         (hosted.refusals, hosted.in_sync) = (refusals, in_sync.into());
         Rc::new(hosted)
     }

@@ -5,15 +5,16 @@
 //! form the next group.
 
 use crate::fetch::pending_requests::Token;
-use crate::observe::logging::{error, event, info, warning};
+use crate::observe::logging::{error, event, warning};
 use crate::observe::stages::{Stage, StageTimes};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
+use crate::partitions::tier::Tier;
 use metadata::effective_config::Flushing;
 use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,
-    Retention, TopicPartition,
+    TopicPartition,
 };
 use partition::{
     Admission, Advanced, Answer, Demand, Durability, InSyncReplicas, Leader, Level, Replication,
@@ -27,7 +28,6 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::Log;
-use storage::directory::reserve::with_reserve;
 use wire::produce::ProduceResult;
 
 const COMPACTION_RESTS: Duration = Duration::from_secs(60);
@@ -119,6 +119,7 @@ pub(crate) struct HostedPartition {
     pub(crate) leader: RefCell<Leader>,
     pub(crate) log: Rc<Log>,
     pub(crate) producers: ProducerState,
+    pub(crate) tier: Tier,
     pub(crate) refusals: Refusals,
     pub(super) role: Cell<Role>,
     /// Of a partition that is led here and that others have, too.
@@ -158,6 +159,7 @@ impl HostedPartition {
         leader: Leader,
         log: Rc<Log>,
         producers: ProducerState,
+        tier: Tier,
         flushing: Flushing,
         role: Role,
     ) -> Self {
@@ -167,6 +169,7 @@ impl HostedPartition {
             leader: RefCell::new(leader),
             log,
             producers,
+            tier,
             refusals: Refusals::default(),
             role: Cell::new(role),
             in_sync: RefCell::default(),
@@ -418,6 +421,21 @@ impl HostedPartition {
         }
         let mut builder = BatchBuilder::default();
         self.append_own(host, marker.put(&mut builder, clock::unix_ms()))
+    }
+
+    /// The log start offset. With tiered storage, the local log may begin later.
+    pub(crate) fn log_start(&self) -> Offset {
+        self.tier.start().unwrap_or_else(|| self.log.log_start())
+    }
+
+    /// Whether the record at this offset is only in the bucket.
+    pub(crate) fn is_remote(&self, offset: Offset) -> bool {
+        self.tier.start().is_some_and(|start| (start..self.log.log_start()).contains(&offset))
+    }
+
+    /// The largest epoch up to `asked` that has records in either tier, and its end offset.
+    pub(crate) fn end_of_epoch(&self, asked: LeaderEpoch) -> (LeaderEpoch, Offset) {
+        self.log.end_of_epoch_from(asked, self.log_start())
     }
 
     /// First offset that readers of committed records may not see yet.
@@ -767,7 +785,7 @@ impl HostedPartition {
     }
 
     /// Wakes every fetch that waits here, those of followers, too.
-    pub(super) fn wake_all(&self, host: &impl Host) {
+    pub(crate) fn wake_all(&self, host: &impl Host) {
         self.wake_copies(host);
         self.wake_fetches(host);
     }
@@ -784,69 +802,11 @@ impl HostedPartition {
         }
     }
 
-    /// Deletes the records below `offset`; `None`: all that consumers may see. Returns the new log
-    /// start.
-    pub(crate) async fn delete_records(&self, offset: Option<Offset>) -> Result<Offset, ErrorCode> {
-        let high_watermark = self.leader.borrow().high_watermark();
-        let start = offset.unwrap_or(high_watermark);
-        if start < Offset::ZERO || start > high_watermark {
-            return Err(ErrorCode::OffsetOutOfRange);
-        }
-        if self.log.is_offline() || self.closing.get() {
-            return Err(ErrorCode::KafkaStorageError);
-        }
-        if let Err(failure) = self.delete_below(start).await {
-            warning!(
-                "Failed to delete records.",
-                partition = self.name,
-                before_offset = start,
-                error = failure
-            );
-            return Err(ErrorCode::KafkaStorageError);
-        }
-        let mut leader = self.leader.borrow_mut();
-        leader.on_log_start(self.log.log_start());
-        self.producers.borrow_mut().on_log_start(leader.log_start());
-        Ok(leader.log_start())
-    }
-
-    async fn delete_below(&self, start: Offset) -> Result<(), storage::StorageError> {
-        if self.producers.is_stale_at(start) {
-            with_reserve(self.log.home().reserve(), async || self.save_producers_now().await)
-                .await?;
-        }
-        self.log.delete_below(start).await
-    }
-
     /// Reads again what its producers' state is unsure of, unless that is known to be rotten still.
     pub(crate) async fn make_sure(&self) {
         if !self.log.is_rotten() {
             let committed = self.leader.borrow().high_watermark();
             self.producers.read_again(&self.log, committed, || !self.is_closing()).await;
-        }
-    }
-
-    /// Deletes what retention does not keep.
-    pub(crate) async fn retain(&self, retention: Retention) {
-        let below = self.last_stable_offset();
-        let chosen = match self.log.retained(retention, clock::unix_ms(), below).await {
-            Ok(Some(start)) => self.delete_below(start).await.map(|()| Some(start)),
-            other => other,
-        };
-        match chosen {
-            Ok(Some(start)) => {
-                self.leader.borrow_mut().on_log_start(start);
-                self.producers.borrow_mut().on_log_start(start);
-                info!(
-                    "Retention deleted records.",
-                    partition = self.name,
-                    log_start_offset = start
-                );
-            }
-            Ok(None) => {}
-            Err(failure) => {
-                warning!("Failed to apply retention.", partition = self.name, error = failure)
-            }
         }
     }
 

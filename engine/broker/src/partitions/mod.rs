@@ -5,6 +5,7 @@
 //! connections.
 
 pub(crate) mod batch_check;
+mod deletion;
 pub(crate) mod handover;
 pub(crate) mod hosted_partition;
 pub(crate) mod isr_proposal;
@@ -12,3 +13,4 @@ pub(crate) mod log_walk;
 pub(crate) mod producer_state;
 pub(crate) mod rejected_batches;
 pub(crate) mod replicated;
+pub(crate) mod tier;

@@ -50,6 +50,13 @@ impl HostedPartition {
             && (self.producers.in_doubt.get() || self.is_given_up.get())
     }
 
+    /// Whether this uncleanly elected replica must compare its log with the bucket before it leads.
+    pub(crate) fn must_reconcile(&self, topic: &TopicImage, placed: &PartitionImage) -> bool {
+        let is_new = self.role.get() == Role::Follows
+            && self.tier.compared_in.get() != Some(placed.leader_epoch);
+        self.tier.has_store && topic.tiering.is_enabled && placed.is_recovering && is_new
+    }
+
     /// Whether it is led here, and other brokers have it, too.
     pub(crate) fn has_others(&self) -> bool {
         self.in_sync.borrow().as_ref().is_some_and(InSyncReplicas::has_others)
@@ -73,7 +80,8 @@ impl HostedPartition {
         // Somebody else may have led in between: this leadership ends before the next begins.
         let next = self.leader.borrow().epoch().0.saturating_add(1);
         let has_missed = self.role.get() == Role::Leads && placed.leader_epoch.0 > next;
-        let leads = placed.leader == me && !self.is_in_doubt() && !has_missed;
+        let may_lead = !self.is_in_doubt() && !self.must_reconcile(topic, placed);
+        let leads = placed.leader == me && may_lead && !has_missed;
         if !leads {
             let led = self.role.get() == Role::Leads;
             if led {

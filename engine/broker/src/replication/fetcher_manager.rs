@@ -49,10 +49,7 @@ fn source_of(shard: &Shard, image: &MetadataImage) -> Source {
             let Some(placed) = topic.placed(id.partition.0) else { continue };
             let Some(leader) = image.brokers.get(&placed.leader) else { continue };
             let Some((host, port)) = leader.endpoints.get(&member.listener) else { continue };
-            // Who is in sync has all from the start, and is waited for; nobody else here must come to lead it.
-            let me = shard.node.id();
-            let is_refused = image.tiered.contains(&topic.id) && !placed.in_sync.contains(&me);
-            if placed.leader == me || is_refused {
+            if placed.leader == shard.node.id() {
                 continue;
             }
             source.brokers.entry(placed.leader.0).or_insert_with(|| format!("{host}:{port}"));

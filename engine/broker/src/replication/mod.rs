@@ -8,6 +8,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod fetcher_manager;
 pub(crate) mod leader_throttle;
 pub(crate) mod log_dir_mover;
+mod remote_ranges;
 pub(crate) mod repair;
 pub(crate) mod replica_fetcher;
 pub(crate) mod replica_selector;

@@ -7,10 +7,11 @@
 
 use crate::cluster::peers;
 use crate::fetch::throttle::{self, At};
-use crate::observe::logging::{error, event, warning, warning_of};
+use crate::observe::logging::{error, event, info, warning, warning_of};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::replicated::now_ms;
 use crate::replication::checkpoint;
+use crate::replication::remote_ranges::{CONSUMER_LIMITS, Lane};
 use crate::replication::resync;
 use crate::replication::session::{Asked, Changes, Session, Wanted};
 use crate::replication::source::Source;
@@ -97,6 +98,7 @@ pub(crate) struct ReplicaFetcher {
     view: Rc<View>,
     broker: i32,
     manner: Manner,
+    lane: Lane,
     connection: Connection,
     /// Where the broker is, and how it is reached.
     address: String,
@@ -121,6 +123,18 @@ impl ReplicaFetcher {
         broker: i32,
         manner: Manner,
     ) {
+        Self::run_lane(shard, Rc::clone(&view), settings, broker, manner, Lane::default()).await;
+        view.copied.borrow_mut().remove(&broker);
+    }
+
+    async fn run_lane(
+        shard: Rc<Shard>,
+        view: Rc<View>,
+        settings: Settings,
+        broker: i32,
+        manner: Manner,
+        lane: Lane,
+    ) {
         let mut tell_at = Nanos(0);
         loop {
             timer::next_turn().await;
@@ -138,6 +152,7 @@ impl ReplicaFetcher {
                         view,
                         broker,
                         manner,
+                        lane: lane.clone(),
                         connection,
                         address,
                         settings: settings.clone(),
@@ -152,6 +167,9 @@ impl ReplicaFetcher {
                 }
                 Err(why) => why,
             };
+            if is_finished(&lane, &shard, &view, broker) {
+                break;
+            }
             view.look_again();
             // Who leads may have changed: that is nothing to tell.
             let is_over = !view.source.borrow().brokers.contains_key(&broker);
@@ -167,7 +185,7 @@ impl ReplicaFetcher {
             }
             timer::sleep(Duration::from_millis(manner.rests_ms())).await;
         }
-        view.copied.borrow_mut().remove(&broker);
+        lane.on_end();
     }
 
     /// Copies until something is wrong with the connection, and says what.
@@ -182,6 +200,9 @@ impl ReplicaFetcher {
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
             if !is_there || self.shard.stopping.get() {
                 return "the source's address changed, or this broker is stopping".to_owned();
+            }
+            if is_finished(&self.lane, &shard, &view, broker) {
+                return "no partition has records in remote storage left to fetch".to_owned();
             }
             if let Some(renewal) = self.connection.renew_session()
                 && let Err(why) = renewal.await
@@ -223,6 +244,7 @@ impl ReplicaFetcher {
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
         self.session.touched.extend(self.follower.on_time(now_ms()));
+        self.session.touched.extend(self.lane.take_returned());
         let mut wanted = Vec::new();
         if self.session.goes_on(&self.shard, &source) {
             for id in std::mem::take(&mut self.session.touched) {
@@ -240,6 +262,9 @@ impl ReplicaFetcher {
             wanted = self.wanted(now);
             let ids: BTreeSet<TopicPartition> = wanted.iter().map(|one| one.id).collect();
             self.follower.doubt_behind(|id, _| !ids.contains(&id));
+        }
+        if self.lane.is_consumer() {
+            self.lane.find_ends(&mut self.connection, &wanted).await?;
         }
         if !is_replica {
             self.agree(&wanted).await?;
@@ -262,9 +287,10 @@ impl ReplicaFetcher {
         Ok(changes)
     }
 
-    /// Whether a partition rests, or is throttled.
+    /// Whether a partition rests, is throttled, or belongs to the other lane.
     fn is_let_be(&self, id: TopicPartition, now: Nanos) -> bool {
         self.follower.rests(id)
+            || self.lane.excludes(id)
             || self.shard.node.throttles.taken.is_spent(now) && self.is_making_up(id)
     }
 
@@ -462,7 +488,7 @@ impl ReplicaFetcher {
     }
 
     fn has_sessions(&self, version: i16) -> bool {
-        self.manner == Manner::Replica && version >= BY_ID
+        self.manner == Manner::Replica && !self.lane.is_consumer() && version >= BY_ID
     }
 
     /// Does what an answer says of each partition.
@@ -519,11 +545,32 @@ impl ReplicaFetcher {
                     self.rest(one.id)
                 }
                 ErrorCode::OffsetOutOfRange => self.go_where_it_begins(one).await?,
+                ErrorCode::OffsetMovedToTieredStorage if is_replica && !self.lane.is_consumer() => {
+                    self.on_moved(one);
+                }
                 error => self.on_error(one, error),
             }
             slice.rest().await;
         }
         Ok(())
+    }
+
+    /// Hands a partition to the fetcher that reads the leader's remote storage as a consumer.
+    fn on_moved(&mut self, one: &Wanted) {
+        info!(
+            "The leader has the next records only in remote storage; fetching them as a consumer.",
+            partition = one.name(),
+            offset = self.follower.from(one.position())
+        );
+        // When the partition returns, it continues at its log end, and is synced before the next fetch.
+        self.follower.on_records(one.id);
+        self.follower.doubt_behind(|id, _| id != one.id);
+        self.rest(one.id);
+        if let Some(lane) = self.lane.on_moved(one.id) {
+            let (shard, view) = (Rc::clone(&self.shard), Rc::clone(&self.view));
+            let settings = self.settings.clone();
+            runtime::spawn(Self::run_lane(shard, view, settings, self.broker, self.manner, lane));
+        }
     }
 
     fn is_still_led(&self, one: &Wanted) -> bool {
@@ -536,6 +583,13 @@ impl ReplicaFetcher {
     /// Notes whether it is still behind what is committed, and what it cost to get here.
     fn on_copied(&mut self, one: &Wanted, part: &Fetched<'_>) {
         self.follower.on_copied(one.position(), Offset(part.high_watermark));
+        if self.lane.is_consumer() {
+            self.lane.on_copied(one.id, one.hosted.log.log_end(), Offset(part.high_watermark));
+            if part.records.is_empty() {
+                // The leader's read from remote storage has timed out, or has to wait for a quota.
+                self.rest(one.id);
+            }
+        }
         let throttle = &self.shard.node.throttles.taken;
         if throttle.is_on() && self.is_making_up(one.id) {
             throttle.on_copied(part.records.len(), clock::now());
@@ -551,9 +605,10 @@ impl ReplicaFetcher {
     /// Asks the leader for what follows; its answer as it came.
     async fn ask_for(&mut self, changes: &Changes, version: i16) -> Result<Answer, String> {
         let source = Rc::clone(&self.view.source.borrow());
-        let is_replica = self.manner == Manner::Replica;
+        let is_replica = self.manner == Manner::Replica && !self.lane.is_consumer();
+        let (limits, partition_max_bytes) = self.limits();
         let parts =
-            changes.asked.iter().map(Rc::as_ref).map(|Asked { topic, from, at, .. }| {
+            changes.asked.iter().map(Rc::as_ref).map(|Asked { topic, from, at, log_start, .. }| {
                 FetchPartition {
                     topic: match version >= BY_ID {
                         true => TopicRef::Id(at.id.topic_id),
@@ -562,9 +617,9 @@ impl ReplicaFetcher {
                     partition: at.id.partition.0,
                     current_leader_epoch: at.leader_epoch,
                     fetch_offset: from.0,
-                    last_fetched_epoch: at.latest_epoch.filter(|_| is_replica),
-                    log_start_offset: if is_replica { at.start.0 } else { -1 },
-                    partition_max_bytes: self.shard.node.config.fetch.replica_partition_bytes_max,
+                    last_fetched_epoch: at.latest_epoch.filter(|_| self.manner == Manner::Replica),
+                    log_start_offset: if is_replica { log_start.0 } else { -1 },
+                    partition_max_bytes,
                 }
             });
         let mut out = Vec::new();
@@ -581,7 +636,6 @@ impl ReplicaFetcher {
             },
             forgotten: &changes.forgotten,
         });
-        let limits = if is_replica { self.replica_limits() } else { LIMITS };
         fetch::put_partitions_request(&mut out, version, limits, replica, parts);
         finish_frame(&mut out, 0, 0);
         let sent = self.connection.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
@@ -617,6 +671,16 @@ impl ReplicaFetcher {
         answer
     }
 
+    /// The limits of the next fetch, and the bytes that it requests for each partition.
+    fn limits(&self) -> (FetchLimits, i32) {
+        let configured = self.shard.node.config.fetch.replica_partition_bytes_max;
+        match self.manner {
+            _ if self.lane.is_consumer() => (CONSUMER_LIMITS, CONSUMER_LIMITS.partition_max_bytes),
+            Manner::Replica => (self.replica_limits(), configured),
+            Manner::Client => (LIMITS, configured),
+        }
+    }
+
     /// How long a leader may wait for records.
     fn replica_wait_ms(&self) -> i32 {
         match self.quiet {
@@ -647,7 +711,7 @@ impl ReplicaFetcher {
             if hosted.until_durable(end, failures).await.is_err() {
                 // The disk is full or failed: the log tells.
                 self.rest(id);
-            } else if start > hosted.log.log_start() {
+            } else if start > hosted.log_start() {
                 // Whoever flushes moves the HighWatermark.
                 timer::next_turn().await;
                 begin_at(&hosted, start).await;
@@ -764,6 +828,10 @@ impl ReplicaFetcher {
     }
 }
 
+fn is_finished(lane: &Lane, shard: &Shard, view: &View, broker: i32) -> bool {
+    lane.is_finished(|id| Wanted::of(shard, &view.source.borrow(), broker, id).is_some())
+}
+
 /// How much is lacked of what a broker leads is not known.
 fn forget_lags(shard: &Rc<Shard>, view: &View, broker: i32) {
     led_by(shard, view, broker).for_each(|one| view.on_lag_unknown(shard, one.id));
@@ -772,7 +840,7 @@ fn forget_lags(shard: &Rc<Shard>, view: &View, broker: i32) {
 /// What the source does not keep the copy does not, either.
 async fn begin_at(hosted: &HostedPartition, start: Offset) {
     let start = start.min(hosted.leader.borrow().high_watermark());
-    if start > hosted.log.log_start() {
+    if start > hosted.log_start() {
         let _ = hosted.delete_records(Some(start)).await;
     }
 }

@@ -42,7 +42,7 @@ pub(crate) fn check_follower(
         Some(epoch) if epoch < placed.leader_epoch => Err(ErrorCode::FencedLeaderEpoch),
         Some(epoch) if epoch > placed.leader_epoch => Err(ErrorCode::UnknownLeaderEpoch),
         _ if from > hosted.log.log_end() => Err(ErrorCode::OffsetNotAvailable),
-        _ if from < hosted.log.log_start() => Err(ErrorCode::OffsetOutOfRange),
+        _ if from < hosted.log_start() => Err(ErrorCode::OffsetOutOfRange),
         _ => Ok(()),
     }
 }

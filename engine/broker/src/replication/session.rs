@@ -31,7 +31,8 @@ impl Wanted {
         let is_copy =
             hosted.role() != Role::Leads && !hosted.log.is_offline() && !hosted.is_in_doubt();
         let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
-        is_copy.then_some(Self { id, topic, hosted, leader_epoch })
+        let waits = leader_epoch.is_some_and(|epoch| shard.awaits_bootstrap(&hosted, epoch));
+        (is_copy && !waits).then_some(Self { id, topic, hosted, leader_epoch })
     }
 
     pub(crate) fn position(&self) -> Position {
@@ -56,6 +57,8 @@ pub(crate) struct Asked {
     pub(crate) topic: TopicName,
     hosted: Weak<HostedPartition>,
     pub(crate) from: Offset,
+    /// The log start offset, which tiered storage keeps below the local one in `at`.
+    pub(crate) log_start: Offset,
     /// The copy as it was then. What comes belongs right there, or nowhere.
     pub(crate) at: Position,
 }
@@ -106,10 +109,11 @@ impl Session {
 
     /// Asks for a partition, unless the source knows that much.
     pub(crate) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
-        let at = one.position();
-        if self.asked.get(&one.id).is_none_or(|before| (before.from, before.at) != (from, at)) {
+        let (at, log_start) = (one.position(), one.hosted.log_start());
+        let is_same = |old: &Rc<Asked>| (old.from, old.at, old.log_start) == (from, at, log_start);
+        if !self.asked.get(&one.id).is_some_and(is_same) {
             let hosted = Rc::downgrade(&one.hosted);
-            let asked = Rc::new(Asked { topic: one.topic, hosted, from, at });
+            let asked = Rc::new(Asked { topic: one.topic, hosted, from, log_start, at });
             self.asked.insert(one.id, Rc::clone(&asked));
             changes.asked.push(asked);
         }

@@ -133,11 +133,8 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         // Neither side is cancelled by the other: when one ends the socket is shut down, which
         // completes what the other has in flight.
         poll_fn(|cx| {
-            let polled = match (read.as_mut().poll(cx), respond.as_mut().poll(cx)) {
-                (Poll::Ready(result), _) => Poll::Ready(result),
-                (_, Poll::Ready(result)) => Poll::Ready(result),
-                _ => Poll::Pending,
-            };
+            let (reads, responds) = (read.as_mut().poll(cx), respond.as_mut().poll(cx));
+            let polled = if reads.is_ready() { reads } else { responds };
             if pipeline.is_sending.get() || shard.places_are_taken() {
                 pipeline.go_on(cx);
             }
@@ -145,7 +142,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
         })
         .await
     };
-    peer.into_iter().for_each(|peer| end_sessions(shard, peer));
+    end_sessions(shard, peer);
     pipeline.until_appended().await;
     // A failed authentication has its own log line.
     let ended = if reading.login.has_failed() { Ok(()) } else { ended };
@@ -157,13 +154,18 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     });
     buffer.retire(&mut shard.receive_pool.borrow_mut());
     if let Err(why) = ended {
-        let name = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
-        warning_of!(peer, "Closed a connection.", peer = name, reason = why);
+        log_closed(peer, &why);
     }
     leaves
 }
 
-fn end_sessions(shard: &Rc<Shard>, peer: SocketAddr) {
+fn log_closed(peer: Option<SocketAddr>, why: &str) {
+    let name = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
+    warning_of!(peer, "Closed a connection.", peer = name, reason = why);
+}
+
+fn end_sessions(shard: &Rc<Shard>, peer: Option<SocketAddr>) {
+    let Some(peer) = peer else { return };
     acquisition::on_closed(shard, peer);
     shard.replica_sessions.end(peer);
     shard.lingers.end(peer);

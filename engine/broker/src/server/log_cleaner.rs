@@ -2,19 +2,15 @@
 
 use crate::observe::logging::{event, info, warning};
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::shard::cleaning::{grace_ms, rests};
 use crate::shard::shard::Shard;
 use metadata::effective_config::CompactionRules;
 use model::Offset;
 use runtime::{clock, timer};
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::{AbortedSpan, CompactionPlan, Dirt};
-
-/// While there are requests a shard rests so long after each slice of compaction, so that neither
-/// they nor whatever else runs on the core wait for it.
-const RESTS: Duration = Duration::from_micros(300);
 
 /// How much a log wants to be compacted: the dirty part of it; `None` while it need not be.
 fn urgency(rules: &CompactionRules, dirt: Dirt, now_ms: i64) -> Option<f64> {
@@ -45,7 +41,10 @@ async fn dirtiest(shard: &Rc<Shard>) -> Option<(Rc<HostedPartition>, CompactionR
         let image = shard.image();
         let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { continue };
         let Some(rules) = topic.compaction else { continue };
-        if hosted.is_closing()
+        // The leader compacts these in the bucket. Locally, a tombstone could go before its key does.
+        let is_tiered = shard.is_tiered(hosted.id) || hosted.log_start() < hosted.log.log_start();
+        if is_tiered
+            || hosted.is_closing()
             || hosted.log.is_offline()
             || hosted.compaction_rests()
             || hosted.is_in_doubt()
@@ -76,17 +75,6 @@ fn decided_end(hosted: &HostedPartition) -> Offset {
     hosted.producers.borrow().sure_end(start, stable).unwrap_or(start)
 }
 
-/// A replica that comes back and finds a tombstone or a marker gone keeps the key, or the transaction open. They wait for it,
-/// but not for ever: a shadow is never in sync.
-fn grace_ms(shard: &Shard, hosted: &HostedPartition) -> i64 {
-    const WEEK_MS: i64 = 7 * 24 * 3600 * 1000;
-    let image = shard.image();
-    let topic = image.by_id.get(&hosted.id.topic_id);
-    let placed = topic.and_then(|topic| topic.placed(hosted.id.partition.0));
-    let is_whole = placed.is_none_or(|placed| placed.in_sync.len() == placed.replicas.len());
-    if is_whole { 0 } else { WEEK_MS }
-}
-
 /// Compacts one log. False: the shard stops.
 async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: CompactionRules) -> bool {
     let began = clock::now();
@@ -102,12 +90,7 @@ async fn compact(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, rules: Compact
         let from = hosted.log.log_start();
         (last_batches, producers.aborted(from, hosted.log.log_end()).map(span).collect())
     };
-    let served = Cell::new(shard.requests_begun.get());
-    let rest = || {
-        let begun = shard.requests_begun.get();
-        let idle = served.replace(begun) == begun;
-        if idle { Duration::ZERO } else { RESTS }
-    };
+    let rest = rests(shard);
     let plan = CompactionPlan {
         below: decided_end(hosted),
         now_ms: clock::unix_ms(),

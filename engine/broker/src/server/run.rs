@@ -1,5 +1,6 @@
 //! Starts a node from its configuration, runs its shards and shuts them down.
 
+use crate::archive::access::RemoteNode;
 use crate::api::mail;
 use crate::cluster::member::Member;
 use crate::cluster::overridden;
@@ -119,6 +120,9 @@ async fn serve_until(
         }
         here.connections_max = open_files::of_controller(means.open_files);
         means.open_files = means.open_files.saturating_sub(here.connections_max as u64);
+    }
+    if config.remote.store.is_some() {
+        means.open_files -= open_files::of_store(means.open_files, means.shards);
     }
     let (seats, guest) = mesh_with_guest(means.shards);
     let monitor = Monitor::start(&config, means.shards, guest, &mut means.threads).await?;
@@ -574,6 +578,7 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
     let shards = means.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
+    let remote = RemoteNode::start(&config.remote).await?;
     // The directories only then: a start that cannot listen has not touched them.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
     let store = found.catalog_store();
@@ -624,6 +629,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         told_of_memory: AtomicBool::new(false),
         open_files: OpenFiles::divide(means.open_files, dirs.len(), shards, config.connections_max),
         peers: ConnectionLimits::new(&config),
+        remote,
         quota_meters: Meters::new(config.quota_windows),
         unmigrated: OnceLock::new(),
         config,
@@ -699,6 +705,8 @@ async fn tell_memory(
 /// Begins what a shard does by itself, once all journals are begun.
 fn look_after(shard: &Rc<Shard>) {
     shard.on_begun();
+    crate::remote::maintenance::start(shard);
+    crate::state_snapshots::upload::start(shard);
     if shard.node.is_shadow() {
         spawn(shadow::follow(Rc::clone(shard)));
     } else {

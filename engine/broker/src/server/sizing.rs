@@ -95,13 +95,21 @@ pub(crate) fn worst_case_bytes(config: &Config, shards: usize) -> usize {
         + config.cleaner_map_bytes
         + 2 * config.spare_buffers * MIB;
     shards * of_shard
+        + remote_bytes(config)
         + 7 * config.queued_request_bytes_max / 2
         + 2 * config.queued_answer_bytes_max
         + config.request_bytes_max as usize
 }
 
+/// The memory of tiered storage: its cache, and the objects that are being uploaded.
+fn remote_bytes(Config { remote, .. }: &Config) -> usize {
+    let bytes = remote.cache_bytes + remote.uploads_max * remote.object_bytes;
+    if remote.store.is_some() { bytes } else { 0 }
+}
+
 /// Divides the `spare` memory. The request budget is held up to 3.5 times and the response budget
 /// twice, so the shares add up to about three quarters when everything is full at once.
+/// Tiered storage adds an eighth.
 fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) -> Vec<String> {
     let share = |parts: usize| (spare / parts / MIB).max(1) * MIB;
     let mut warnings = Vec::new();
@@ -130,6 +138,13 @@ fn fit_memory(config: &mut Config, limit: usize, spare: usize, shards: usize) ->
     let request = share(8).max(config.message_max_bytes as usize + MIB);
     config.request_bytes_max =
         fit(config, "socket.request.max.bytes", config.request_bytes_max as usize, request) as u32;
+    if config.remote.store.is_some() {
+        let (cache_bytes, object_bytes) = (config.remote.cache_bytes, config.remote.object_bytes);
+        let per_upload = share(16 * config.remote.uploads_max);
+        config.remote.cache_bytes = fit(config, "weir.remote.cache.bytes", cache_bytes, share(16));
+        config.remote.object_bytes =
+            fit(config, "weir.remote.object.bytes", object_bytes, per_upload);
+    }
     // A connection receives into a chunk without a budget; only larger requests wait for memory.
     config.receive_chunk_bytes =
         config.receive_chunk_bytes.min((spare / 1024).max(64 * KIB).next_multiple_of(64 * KIB));
@@ -220,6 +235,21 @@ mod tests {
                 assert!(config.request_bytes_max > config.message_max_bytes);
             }
         }
+    }
+
+    #[test]
+    fn the_defaults_of_tiered_storage_follow_the_memory_limit() {
+        let store = ("weir.remote.storage.url", "file:///bucket");
+        for mib in [48, 64, 128, 512, 4096] {
+            let (config, Fitted { shards, .. }) = fitted(&[store], &host(4, mib * MIB)).unwrap();
+            assert!(remote_bytes(&config) <= mib * MIB / 7, "{mib} MiB: {:?}", config.remote);
+            assert!(worst_case_bytes(&config, shards) <= mib * MIB, "{mib} MiB");
+        }
+        assert!(fitted(&[store], &host(16, 64 * GIB)).unwrap().0.derived.is_empty());
+        let explicit = [store, ("weir.remote.object.bytes", "33554432")];
+        assert_eq!(fitted(&explicit, &host(2, 256 * MIB)).unwrap().0.remote.object_bytes, 32 * MIB);
+        let without = fitted(&[], &host(2, 64 * MIB)).unwrap().0;
+        assert!(!without.derived.keys().any(|name| name.starts_with("weir.remote.")));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Applies the dynamic broker settings that are too costly to look up in the image at each use.
 
 use crate::config::observability::{change_log_level, parse_log_level};
+use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
 use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
 use metadata::image::MetadataImage;
@@ -11,6 +12,19 @@ use std::time::Duration;
 /// The dynamic value of a setting. Kafka's controllers also store invalid values, which do not count.
 fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
     read_setting(RESOURCE_BROKER, name, &image.dynamic.get(name)?.value).ok()
+}
+
+/// Logs each topic that has become tiered, on a broker that has no store.
+fn warn_of_tiered_topics(before: &MetadataImage, image: &MetadataImage) {
+    for topic in image.by_id.values().filter(|topic| topic.tiering.is_enabled) {
+        if !before.by_id.get(&topic.id).is_some_and(|known| known.tiering.is_enabled) {
+            warning!(
+                "The topic is tiered, but this broker has no object store and keeps all new \
+                 records on its disks; set weir.remote.storage.url.",
+                topic = topic.name
+            );
+        }
+    }
 }
 
 impl Shard {
@@ -24,6 +38,9 @@ impl Shard {
         self.lingers.set(number(FETCH_LINGER).map_or(config.fetch_linger, Duration::from_millis));
         if self.id() != 0 {
             return;
+        }
+        if config.remote.store.is_none() {
+            warn_of_tiered_topics(&self.image(), image);
         }
         let connections_max = number(CONNECTIONS_MAX).map(|limit| limit as usize);
         self.node.open_files.limit_connections(connections_max.unwrap_or(config.connections_max));

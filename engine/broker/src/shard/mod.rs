@@ -5,6 +5,7 @@
 pub(crate) mod advertised_brokers;
 mod buffers;
 pub(crate) mod catalogue;
+pub(crate) mod cleaning;
 mod dynamic_settings;
 pub(crate) mod handover;
 pub(crate) mod membership;
@@ -23,4 +24,5 @@ pub(crate) mod verification;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]
 pub(crate) mod shard;
+mod tiering;
 pub(crate) mod turns;

@@ -1,5 +1,6 @@
 //! Facts that all shards share, fixed at the start.
 
+use crate::archive::access::RemoteNode;
 use crate::config::Config;
 use crate::config::listeners::Endpoint;
 use crate::fetch::throttle::Throttles;
@@ -85,6 +86,7 @@ pub(crate) struct Node {
     pub(crate) cluster: ClusterCounts,
     pub(crate) security: Arc<SecurityCounts>,
     pub(crate) throttles: Throttles,
+    pub(crate) remote: Arc<RemoteNode>,
     pub(crate) quota_meters: Meters,
     pub(crate) scaling: ScalingCounts,
     /// The number of connections that have produced or consumed.
@@ -193,6 +195,11 @@ impl Node {
     /// Whether it copies another cluster, and takes no writes.
     pub(crate) fn is_shadow(&self) -> bool {
         self.config.shadow.is_some()
+    }
+
+    /// Whether it has an object store to write to. A shadow keeps all records locally.
+    pub(crate) fn tiers(&self) -> bool {
+        self.remote.store.is_some() && !self.is_shadow()
     }
 
     /// Where partitions are, as long as there is one node.

@@ -76,6 +76,11 @@ impl ProducerIds {
         block.find(|id| *id != 0).map(ProducerId).ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
+    /// The end of the latest block that this shard has received.
+    pub(crate) fn end_of_blocks(&self) -> i64 {
+        self.block.borrow().end.max(self.spare.borrow().end)
+    }
+
     pub(crate) fn wants_more(&self) -> bool {
         self.spare.borrow().is_empty()
     }

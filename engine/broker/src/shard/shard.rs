@@ -1,6 +1,7 @@
 //! What one core owns: its partitions, its connections, its place in the mesh. Routes, never
 //! decides.
 
+use crate::archive::access::Remote;
 use crate::fetch::fetch_sessions::FetchSessions;
 use crate::fetch::linger::Lingers;
 use crate::fetch::parked_fetches::ParkedFetches;
@@ -18,6 +19,7 @@ use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, R
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::replicated::Change;
+use crate::partitions::tier::Tier;
 use crate::quotas::client::{running_client, spawn_for};
 use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
@@ -50,7 +52,7 @@ use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
@@ -181,8 +183,20 @@ pub(crate) struct Shard {
     pub(crate) producer_ids: ProducerIds,
     pub(crate) membership: Membership,
     pub(crate) moves: Moves,
+    pub(crate) remote: Remote,
+    me: Weak<Self>,
     /// Calls to shards whose outputs are awaited.
     calls: Answers<Box<dyn Any>>,
+}
+
+fn log_manager_config(node: &Node, shard: usize) -> LogManagerConfig {
+    LogManagerConfig {
+        shard,
+        journal_bytes: node.config.journal_bytes,
+        direct_io: node.config.direct_io,
+        open_files: node.open_files.of_log_dir,
+        start: node.epoch.0 as u32,
+    }
 }
 
 impl Shard {
@@ -193,20 +207,16 @@ impl Shard {
         follower_kinds: &'static [CoordinatorKind],
     ) -> Rc<Self> {
         let cache = node.tail_cache();
-        let keeping = LogManagerConfig {
-            shard: mailbox.shard(),
-            journal_bytes: node.config.journal_bytes,
-            direct_io: node.config.direct_io,
-            open_files: node.open_files.of_log_dir,
-            start: node.epoch.0 as u32,
-        };
+        let keeping = log_manager_config(&node, mailbox.shard());
         let logs = LogManager::new(&node.dirs, &recovery.replays, &cache, &keeping);
         let spare_buffers = node.config.spare_buffers;
         logs.homes().iter().for_each(|home| home.keep_read_buffers(spare_buffers));
         let receive_pool = ReceivePool::new(node.config.receive_chunk_bytes, spare_buffers);
         let sessions = FetchSessions::new(mailbox.shard(), Arc::clone(&node.fetch_session_slots));
         let mut head_pool = ChunkPool::new(HEAD_CHUNK_BYTES, 64, 0);
-        let shard = Rc::new(Self {
+        let shard = Rc::new_cyclic(|me| Self {
+            me: Weak::clone(me),
+            remote: Remote::new(Arc::clone(&node.remote)),
             routes: Routes::new(Placement::new(mailbox.shards(), node.active_shards_min())),
             requests: Requests::new(mailbox.shard()),
             produce_results: ProduceResults::default(),
@@ -255,6 +265,11 @@ impl Shard {
         });
         shard.take_resources();
         shard
+    }
+
+    /// An owning reference, for a task that outlives its caller.
+    pub(crate) fn rc(&self) -> Rc<Self> {
+        self.me.upgrade().expect("the caller has borrowed the shard")
     }
 
     pub(crate) fn id(&self) -> usize {
@@ -418,7 +433,7 @@ impl Shard {
     }
 
     /// Serves partitions whose logs were opened, many at a time: what is known of their producers is read first.
-    async fn serve_opened(self: &Rc<Self>, opened: Vec<Opened>) {
+    pub(super) async fn serve_opened(self: &Rc<Self>, opened: Vec<Opened>) {
         let queue = RefCell::new(opened);
         let server = || async {
             loop {
@@ -426,12 +441,21 @@ impl Shard {
                 let Some(Opened { id, log, recovered }) = next else { break };
                 let name = partition_name(&self.image(), id);
                 log_recovery(&name, log.log_end(), &recovered);
+                let start = Box::pin(Tier::recover(&log, &name)).await.unwrap_or_else(|error| {
+                    error!(
+                        "Failed to recover a tiered log; the partition is offline.",
+                        partition = name,
+                        error = error
+                    );
+                    log.set_offline();
+                    None
+                });
                 let producers = ProducerState::recover(&log, &name).await;
                 // The topic may have been deleted meanwhile.
                 let image = self.image();
                 // Or the partition may have moved away.
                 match image.by_id.get(&id.topic_id).filter(|topic| self.has(topic, id)) {
-                    Some(topic) => self.serve(id, topic, log, producers),
+                    Some(topic) => self.serve(id, topic, log, producers, start),
                     None => {
                         if let Err(error) = self.logs.remove(&log).await {
                             warning!("Cannot remove the log.", partition = name, error = error);
@@ -452,8 +476,9 @@ impl Shard {
         topic: &TopicImage,
         log: Rc<Log>,
         producers: ProducerState,
+        recorded_start: Option<Offset>,
     ) {
-        let role = self.node.first_role();
+        let (role, start) = (self.node.first_role(), recorded_start.unwrap_or(log.log_start()));
         // Never below an epoch that is in the log: a superblock may have been restored from an older copy. What is
         // copied goes on in the epoch that it has.
         let step = i32::from(role == Role::Leads);
@@ -468,14 +493,15 @@ impl Shard {
             // What more of it is committed its leader will tell, or its followers.
             Role::Follows => {
                 let noted = self.membership.committed.borrow().get(&id).map(|(_, noted)| *noted);
-                let committed = noted.unwrap_or(log.log_start());
-                Leader::replicated(epoch, log.log_start(), log.log_end(), committed)
+                let committed = noted.unwrap_or_default().max(log.log_start());
+                Leader::replicated(epoch, start, log.log_end(), committed)
             }
-            Role::Leads | Role::Copies => Leader::new(epoch, log.log_start(), log.log_end()),
+            Role::Leads | Role::Copies => Leader::new(epoch, start, log.log_end()),
         };
         let name = format!("{}-{}", topic.name, id.partition).into();
-        let hosted =
-            Rc::new(HostedPartition::new(name, leader, log, producers, topic.flushing, role));
+        let tier = Tier::new(self.node.tiers(), recorded_start);
+        let hosted = HostedPartition::new(name, leader, log, producers, tier, topic.flushing, role);
+        let hosted = Rc::new(hosted);
         self.change_hosted().insert(id, Rc::clone(&hosted));
         match role {
             Role::Leads => self.begin_state(&hosted, topic),
@@ -523,7 +549,7 @@ impl Shard {
         }
     }
 
-    fn take_role(self: &Rc<Self>, hosted: &Rc<HostedPartition>) {
+    pub(crate) fn take_role(self: &Rc<Self>, hosted: &Rc<HostedPartition>) {
         let image = self.image();
         let topic = image.by_id.get(&hosted.id.topic_id).filter(|_| !image.brokers.is_empty());
         let Some(topic) = topic else { return };
@@ -596,7 +622,7 @@ impl Shard {
         for &id in new {
             let topic = &image.by_id[&id.topic_id];
             match self.logs.create(id, topic.log) {
-                Ok(log) => self.serve(id, topic, log, ProducerState::default()),
+                Ok(log) => self.serve(id, topic, log, ProducerState::default(), None),
                 Err(error) => result = Err(error),
             }
             slice.rest().await;
@@ -665,7 +691,7 @@ impl Shard {
         let topic = &image.by_id[&id.topic_id];
         let created = self.logs.create(id, topic.log);
         made?;
-        self.serve(id, topic, created?, ProducerState::default());
+        self.serve(id, topic, created?, ProducerState::default(), None);
         Ok(())
     }
 

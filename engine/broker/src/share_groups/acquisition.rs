@@ -11,6 +11,7 @@ use crate::coordinators::state_log::{Here, step_at};
 use crate::fetch::pending_requests::Token;
 use crate::observe::logging::{event, with_remedy};
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::remote::{lookup, reads};
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
@@ -20,7 +21,9 @@ use crate::share_groups::maintenance::{
 };
 use coordinator::{DeliveryBatch, GroupCoordinator, ShareState, ShareStateUpdate};
 use metadata::group_settings::{ShareRules, ShareStart};
+use model::ProducerId;
 use model::{ErrorCode, Offset, TopicPartition};
+use partition::Aborted;
 use runtime::buffer::SharedBytes;
 use runtime::clock;
 use runtime::{spawn, timer};
@@ -29,6 +32,7 @@ use share_partition::{
     Refused, SharePartition, StateBatch, Wanted,
 };
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::Read;
@@ -271,6 +275,50 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Reads batches. For records in the bucket, it also returns their aborted transactions.
+    async fn read(
+        &self,
+        offsets: Range<Offset>,
+        take: &Take,
+        pieces: &mut Vec<SharedBytes>,
+    ) -> Result<Option<Vec<Aborted>>, ErrorCode> {
+        let (hosted, from, below) = (&self.hosted, offsets.start, offsets.end);
+        if !hosted.is_remote(from)
+            && hosted.log.read_cached(from, take.bytes_max, below, pieces) == Read::Miss
+            && let Err(error) = hosted.log.read_disk(from, take.bytes_max, below, pieces).await
+        {
+            let why = with_remedy(&error);
+            hosted.complain(&event!("Failed to read the log.", offset = from, error = why));
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        // An eviction during the read also drops the aborted transactions of its records.
+        if !hosted.is_remote(from) {
+            return Ok(None);
+        }
+        pieces.clear();
+        reads::read_cached(self.owner, hosted.id, (from, below), take.bytes_max, pieces).map(Some)
+    }
+
+    fn is_aborted(
+        &self,
+        producer: ProducerId,
+        offsets: Range<Offset>,
+        remote: Option<&[Aborted]>,
+    ) -> bool {
+        let covers = |one: &Aborted| {
+            one.producer == producer && one.first < offsets.end && one.last >= offsets.start
+        };
+        match remote {
+            Some(aborted) => aborted.iter().any(covers),
+            None => self
+                .hosted
+                .producers
+                .borrow()
+                .aborted(offsets.start, offsets.end)
+                .any(|one| covers(&one)),
+        }
+    }
+
     /// Records that the member may work on, if there are any.
     async fn take(
         &self,
@@ -278,7 +326,7 @@ impl<'a> Work<'a> {
         take: &Take,
     ) -> Result<(Vec<SharedBytes>, Vec<AcquiredRecords>), ErrorCode> {
         let Self { hosted, shared, rules, .. } = self;
-        let (limits, log, began) = (limits_of(rules), &hosted.log, shared.last_change());
+        let (limits, began) = (limits_of(rules), shared.last_change());
         loop {
             let below = hosted.visible_end(rules.read_committed);
             let log_start = hosted.leader.borrow().log_start();
@@ -304,21 +352,20 @@ impl<'a> Work<'a> {
             let sure_end = || hosted.producers.borrow().sure_end(from, below);
             let below = if rules.read_committed { sure_end()? } else { below };
             let mut pieces = Vec::new();
-            if log.read_cached(from, take.bytes_max, below, &mut pieces) == Read::Miss
-                && let Err(error) = log.read_disk(from, take.bytes_max, below, &mut pieces).await
-            {
-                let why = with_remedy(&error);
-                hosted.complain(&event!("Failed to read the log.", offset = from, error = why));
-                return Err(ErrorCode::KafkaStorageError);
-            }
+            let remote_aborted = self.read(from..below, take, &mut pieces).await?;
             if shared.is_forgotten_since(began) {
                 // A state that was read anew may end before these records, and would pass over what is between.
                 return Ok((Vec::new(), Vec::new()));
             }
-            let found = {
-                let producers = hosted.producers.borrow();
-                find(&pieces, rules.read_committed.then_some(&*producers))
-            };
+            if remote_aborted.is_some() && pieces.is_empty() {
+                // The end of the download wakes the member's fetch.
+                take.token.into_iter().for_each(|token| hosted.wait_for_records(token));
+                return Ok((Vec::new(), Vec::new()));
+            }
+            let found = find(&pieces, |producer, offsets| {
+                rules.read_committed
+                    && self.is_aborted(producer, offsets, remote_aborted.as_deref())
+            });
             let batches: Vec<_> = found.iter().map(|found| found.batch).collect();
             let (acquired, is_stuck, is_passed) = {
                 let mut window = shared.window.borrow_mut();
@@ -422,7 +469,7 @@ async fn check_is_wanted(
 
 /// Where a group begins with a partition.
 async fn first_offset(
-    owner: &Shard,
+    owner: &Rc<Shard>,
     hosted: &HostedPartition,
     start: ShareStart,
 ) -> Result<Offset, ErrorCode> {
@@ -435,7 +482,7 @@ async fn first_offset(
         ShareStart::Earliest => return Ok(log_start),
         ShareStart::Since(ms) => clock::unix_ms().saturating_sub(ms),
     };
-    let found = hosted.log.find_timestamp(since, end, &owner.unpacked).await;
+    let found = Box::pin(lookup::find_timestamp(owner, hosted, since, end)).await;
     let found = found.map_err(|_| ErrorCode::KafkaStorageError)?;
     Ok(found.map_or(end, |found| found.offset))
 }

@@ -1,7 +1,6 @@
 //! Finds batch boundaries in log data that may span several buffers.
 
 use model::{Offset, ProducerId, RecordBatch};
-use partition::Producers;
 use runtime::buffer::SharedBytes;
 use share_partition::{AcquiredRecords, FoundBatch};
 use std::ops::Range;
@@ -20,8 +19,11 @@ pub(crate) struct Found {
     bytes: Range<usize>,
 }
 
-/// The batches in these bytes. Markers have nothing for members; with `aborted` nor have those of aborted transactions.
-pub(crate) fn find(pieces: &[SharedBytes], aborted: Option<&Producers>) -> Vec<Found> {
+/// The batches in these bytes. Markers have nothing for members; nor have those whose producer and offsets `is_aborted` accepts.
+pub(crate) fn find(
+    pieces: &[SharedBytes],
+    is_aborted: impl Fn(ProducerId, Range<Offset>) -> bool,
+) -> Vec<Found> {
     let total: usize = pieces.iter().map(|piece| piece.len()).sum();
     let (mut found, mut at) = (Vec::new(), 0);
     while at + HEAD_BYTES <= total {
@@ -36,11 +38,8 @@ pub(crate) fn find(pieces: &[SharedBytes], aborted: Option<&Producers>) -> Vec<F
         let last = first.plus(i64::from(i32::from_be_bytes(delta)));
         let producer = ProducerId(long(PRODUCER_ID_AT));
         let attributes = head[ATTRIBUTES_AT + 1];
-        let is_aborted = attributes & TRANSACTIONAL != 0
-            && aborted.is_some_and(|producers| {
-                let mut aborted = producers.aborted(first, last.plus(1));
-                aborted.any(|one| one.producer == producer)
-            });
+        let is_aborted =
+            attributes & TRANSACTIONAL != 0 && is_aborted(producer, first..last.plus(1));
         let is_given = attributes & CONTROL == 0 && !is_aborted;
         found.push(Found { batch: FoundBatch { first, last, is_given }, bytes: at..at + bytes });
         at += bytes;

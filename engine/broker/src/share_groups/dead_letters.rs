@@ -3,10 +3,12 @@
 //!
 //! The `share_partition` crate decides which records these are.
 
+use crate::archive::failure::Failure;
 use crate::cluster::peers;
 use crate::observe::logging::event;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::HostedPartition;
+use crate::remote::lookup;
 use crate::shard::shard::Shard;
 use metadata::changes::NewTopic;
 use metadata::group_settings::dead_letter_queue;
@@ -25,7 +27,6 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Read, StorageError};
 use wire::produce::ProducePartition;
 
 /// Tries of a write before its records are let go, as many as Kafka has, and the first rest between them; each further
@@ -167,7 +168,7 @@ impl Letters<'_> {
         let _unpacked = self.owner.unpacked.take(DECOMPRESSED_BYTES_MAX).await;
         let (mut read_from, end) = (*next, dead.last.plus(1));
         while *next < end {
-            let bytes = match read(hosted, read_from).await {
+            let bytes = match read(self.owner, hosted, read_from).await {
                 Ok(bytes) => bytes,
                 Err(error) => {
                     hosted.complain(&event!(
@@ -297,11 +298,13 @@ impl Letters<'_> {
 }
 
 /// The batches from the one with this offset on.
-async fn read(hosted: &HostedPartition, from: Offset) -> Result<Vec<u8>, StorageError> {
+async fn read(
+    owner: &Rc<Shard>,
+    hosted: &HostedPartition,
+    from: Offset,
+) -> Result<Vec<u8>, Failure> {
     let (mut pieces, end) = (Vec::new(), hosted.visible_end(false));
-    if hosted.log.read_cached(from, READ_BYTES, end, &mut pieces) == Read::Miss {
-        hosted.log.read_disk(from, READ_BYTES, end, &mut pieces).await?;
-    }
+    lookup::read(owner, hosted, (from, end), READ_BYTES, &mut pieces).await?;
     let pieces: Vec<&[u8]> = pieces.iter().map(|piece| &piece[..]).collect();
     Ok(pieces.concat())
 }

@@ -24,6 +24,8 @@ const BLOCK_BYTES: usize = model::limits::DISK_BLOCK_BYTES;
 const KNOWN_JOURNAL_BYTES: usize = 20;
 /// The file that Apache Kafka keeps in each of its log directories.
 const KAFKA_MARKER: &str = "meta.properties";
+/// The subdirectory in which a restore builds a data directory. A start refuses a directory that has it and no superblock.
+pub const RESTORE_STAGING: &str = "restore-incomplete";
 
 /// What a directory knows of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -264,6 +266,12 @@ impl DataDir {
     pub fn check_not_foreign(path: &Path) -> Result<(), StorageError> {
         assert!(!path.as_os_str().is_empty(), "a data directory has a path");
         let Some(name) = Self::foreign_file(path) else { return Ok(()) };
+        if fs::list(path).is_ok_and(|names| names.iter().any(|one| one == RESTORE_STAGING)) {
+            return Err(StorageError::Unusable(format!(
+                "{}: a restore into this directory has not finished; run `weir remote restore` again",
+                path.display()
+            )));
+        }
         let is_of_kafka =
             fs::list(path).is_ok_and(|names| names.iter().any(|one| one == KAFKA_MARKER));
         let why = match is_of_kafka {
@@ -452,6 +460,18 @@ impl DataDir {
             self.write_superblock().await?;
         }
         Ok(())
+    }
+
+    /// Counts starts from `incarnation` on, in both copies of the superblock. The leader epochs and producer ids of a
+    /// standalone broker follow from that number.
+    ///
+    /// # Errors
+    /// A write failed.
+    pub async fn raise_incarnation(&mut self, incarnation: u32) -> Result<(), StorageError> {
+        assert!(incarnation >= self.superblock.incarnation, "an incarnation is never used twice");
+        self.superblock.incarnation = incarnation;
+        self.write_superblock().await?;
+        self.write_superblock().await
     }
 
     /// Where it is.

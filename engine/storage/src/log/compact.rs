@@ -13,7 +13,7 @@ use crate::journal::journal::Journaled;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::key_map::KeyMap;
 use crate::log::log::{Log, Reached, create_file};
-use crate::log::read::{RECORDS_A_LOOK, Reading};
+use crate::log::read::Reading;
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::{Compacted, UNFINISHED};
 use model::limits::DISK_BLOCK_BYTES;
@@ -107,6 +107,16 @@ struct Source {
     appended_ms: Option<i64>,
 }
 
+/// The destination of the batches that compaction keeps.
+pub trait CleanedBatches {
+    /// Appends a batch.
+    fn push(&mut self, batch: RecordBatch<'_>);
+
+    /// The bytes of the batch that was just removed, with its offset if it is a marker. An output that
+    /// ends here must append them, so that it still covers its last offset.
+    fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>);
+}
+
 /// A segment being written, and what it replaces.
 struct Output {
     base: Offset,
@@ -124,11 +134,7 @@ struct Output {
     markers: Vec<Offset>,
 }
 
-impl Output {
-    fn end(&self) -> u64 {
-        self.written + self.buffer.len() as u64
-    }
-
+impl CleanedBatches for Output {
     fn push(&mut self, batch: RecordBatch<'_>) {
         assert!(self.end() <= u64::from(u32::MAX), "positions have 32 bits");
         let position = self.end() as u32;
@@ -137,6 +143,16 @@ impl Output {
         let header = header_of(batch);
         self.index.on_batch(self.base, offset, position, header, batch.max_timestamp());
         self.buffer.extend_from_slice(batch.bytes());
+    }
+
+    fn set_tail(&mut self, tail: Option<(Vec<u8>, Option<Offset>)>) {
+        self.tail = tail;
+    }
+}
+
+impl Output {
+    fn end(&self) -> u64 {
+        self.written + self.buffer.len() as u64
     }
 
     /// Writes what is there in whole blocks; with `all`, the rest too.
@@ -205,22 +221,32 @@ impl From<StorageError> for Stop {
     }
 }
 
-/// What the second pass remembers from batch to batch.
-struct Cleaning<'p> {
+/// What the second pass remembers from batch to batch. Tiered storage filters its objects with it too.
+pub struct Cleaning<'p> {
     plan: &'p CompactionPlan<'p>,
-    map: KeyMap,
+    map: &'p KeyMap,
     /// Everything below was looked at for its keys.
     end: Offset,
+    /// Tombstones and markers from this offset on stay even after their horizon.
+    pub expires_below: Offset,
     filter: BatchFilter,
     scratch: Vec<u8>,
     /// Producers with records left since their last marker.
-    with_data: BTreeSet<ProducerId>,
+    pub with_data: BTreeSet<ProducerId>,
 }
 
-impl Cleaning<'_> {
+impl<'p> Cleaning<'p> {
+    /// Starts at the oldest batch of a log, whose keys below `end` are in `map` or were cleaned before.
+    #[must_use]
+    pub fn new(plan: &'p CompactionPlan<'p>, map: &'p KeyMap, end: Offset) -> Self {
+        assert!(end >= Offset::ZERO, "offsets begin at 0");
+        let (filter, scratch, with_data) = Default::default();
+        Self { plan, map, end, expires_below: Offset(i64::MAX), filter, scratch, with_data }
+    }
+
     /// Puts what is left of a batch into the output; one that cannot be read, as its client sent it, whole.
-    async fn clean(&mut self, batch: RecordBatch<'_>, out: &mut Output) {
-        out.tail = None;
+    pub async fn clean(&mut self, batch: RecordBatch<'_>, out: &mut impl CleanedBatches) {
+        out.set_tail(None);
         if batch.base_offset() >= self.end {
             if batch.is_transactional() && !batch.is_control() {
                 self.with_data.extend(batch.producer().map(|producer| producer.id));
@@ -241,8 +267,9 @@ impl Cleaning<'_> {
         let (now_ms, horizon) =
             (self.plan.now_ms, self.plan.now_ms.saturating_add(self.plan.delete_retention_ms));
         let old = batch.delete_horizon().is_some_and(|at| at <= now_ms - plan.grace_ms);
+        let old = old && batch.last_offset() < self.expires_below;
         let is_aborted = self.plan.is_aborted(batch);
-        let (base, map) = (batch.base_offset(), &self.map);
+        let (base, map) = (batch.base_offset(), self.map);
         let keep = |record: Record<'_>| {
             let offset = base.plus(i64::from(record.offset_delta));
             let Some(key) = record.key else { return false };
@@ -271,7 +298,7 @@ impl Cleaning<'_> {
                 if is_last {
                     out.push(empty);
                 } else {
-                    out.tail = Some((empty.bytes().to_vec(), None));
+                    out.set_tail(Some((empty.bytes().to_vec(), None)));
                 }
                 return;
             }
@@ -283,7 +310,7 @@ impl Cleaning<'_> {
 
     /// A marker stays while records of its transaction are left, and a while longer, so that whoever
     /// has read some of them finds it.
-    fn clean_marker(&mut self, batch: RecordBatch<'_>, out: &mut Output) {
+    fn clean_marker(&mut self, batch: RecordBatch<'_>, out: &mut impl CleanedBatches) {
         let Some(marker) = Marker::read(batch) else {
             out.push(batch);
             return;
@@ -296,7 +323,8 @@ impl Cleaning<'_> {
                 out.push(self.filter.with_horizon(batch, horizon).unwrap_or(batch));
             }
             Some(at) if at > self.plan.now_ms - self.plan.grace_ms => out.push(batch),
-            Some(_) => out.tail = Some((batch.bytes().to_vec(), Some(batch.last_offset()))),
+            Some(_) if batch.last_offset() >= self.expires_below => out.push(batch),
+            Some(_) => out.set_tail(Some((batch.bytes().to_vec(), Some(batch.last_offset())))),
         }
     }
 }
@@ -311,7 +339,7 @@ impl CompactionPlan<'_> {
     }
 
     /// The same inside a batch, if the slice is over: of few bytes there can be millions of records.
-    async fn end_slice(&self, slice: &mut Slice) {
+    pub async fn end_slice(&self, slice: &mut Slice) {
         if slice.is_over() {
             self.take_turn().await;
             *slice = Slice::begin();
@@ -319,14 +347,18 @@ impl CompactionPlan<'_> {
     }
 
     fn is_aborted(&self, batch: RecordBatch<'_>) -> bool {
-        let Some(producer) = batch.producer().filter(|_| batch.is_transactional()) else {
-            return false;
-        };
+        self.aborted_span(batch).is_some()
+    }
+
+    /// The aborted transaction that a batch belongs to.
+    #[must_use]
+    pub fn aborted_span(&self, batch: RecordBatch<'_>) -> Option<AbortedSpan> {
+        let producer = batch.producer().filter(|_| batch.is_transactional())?;
         let base = batch.base_offset();
         // By marker: the first one of this producer behind the batch is the only one that can hold it.
         let from = self.aborted.partition_point(|span| span.last < base);
         let own = self.aborted[from..].iter().find(|span| span.producer == producer.id);
-        own.is_some_and(|span| span.first <= base)
+        own.filter(|span| span.first <= base).copied()
     }
 }
 
@@ -464,9 +496,7 @@ impl Log {
         assert!(last.end <= plan.below, "only what is decided is compacted");
         let from = done.cleaned_to.max(sources[0].base);
         let (map, end) = self.map_keys(plan, sources, from).await?;
-        let filter = BatchFilter::default();
-        let scratch = Vec::new();
-        let mut cleaning = Cleaning { plan, map, end, filter, scratch, with_data: BTreeSet::new() };
+        let mut cleaning = Cleaning::new(plan, &map, end);
         let mut output: Option<Output> = None;
         let segment_bytes = u64::from(self.settings().segment_bytes);
         for source in sources {
@@ -554,26 +584,12 @@ impl Log {
                     let counts = batch.last_offset() >= from
                         && !batch.is_control()
                         && !plan.is_aborted(batch);
+                    // One batch must fit, so that every pass makes progress.
+                    let may_grow = end == from;
                     if counts
-                        && let Some(records) =
-                            batch.readable_resting(&mut scratch, &mut pause).await
+                        && !map.insert_batch(batch, from, may_grow, &mut scratch, &mut pause).await
                     {
-                        for (number, record) in records.map_while(Result::ok).enumerate() {
-                            if number % RECORDS_A_LOOK == RECORDS_A_LOOK - 1 {
-                                pause().await;
-                            }
-                            let offset = batch.base_offset().plus(i64::from(record.offset_delta));
-                            let Some(key) = record.key.filter(|_| offset >= from) else { continue };
-                            if map.room() == 0 {
-                                // This batch is for the next time; that its first keys are noted
-                                // changes nothing: their records stay. One batch must fit, though.
-                                if end > from {
-                                    return Ok((map, end));
-                                }
-                                map.grow();
-                            }
-                            map.insert(key, offset);
-                        }
+                        return Ok((map, end));
                     }
                     scan.position += batch.bytes().len() as u32;
                     self.take_turns(&mut scan, plan).await;

@@ -3,7 +3,8 @@
 //! Keys are known by a 128-bit hash with a secret of its own: nobody can make two of them meet, which
 //! would lose one, and by chance it does not happen.
 
-use model::Offset;
+use crate::log::read::RECORDS_A_LOOK;
+use model::{Offset, RecordBatch};
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
 
@@ -14,7 +15,8 @@ const BUCKET_BYTES: usize = size_of::<Bucket>();
 type Bucket = [u64; 3];
 const OFFSET: usize = 2;
 
-pub(crate) struct KeyMap {
+/// The newest offset of each key.
+pub struct KeyMap {
     buckets: Vec<Bucket>,
     used: usize,
     secret: (u64, u64),
@@ -22,7 +24,8 @@ pub(crate) struct KeyMap {
 
 impl KeyMap {
     /// A map that takes about so many bytes; `secret` must be random.
-    pub(crate) fn new(bytes: usize, secret: (u64, u64)) -> Self {
+    #[must_use]
+    pub fn new(bytes: usize, secret: (u64, u64)) -> Self {
         let buckets = (bytes / BUCKET_BYTES).max(64);
         assert!(buckets >= 4, "a part of it stays free");
         Self { buckets: vec![[0; 3]; buckets], used: 0, secret }
@@ -74,6 +77,35 @@ impl KeyMap {
         assert!(offset >= Offset::ZERO, "offsets begin at 0");
         let newest = self.buckets[at][OFFSET].max(offset.0 as u64 + 1);
         self.buckets[at] = [hash[0], hash[1], newest];
+    }
+
+    /// Notes the keys of a batch from an offset on. An unreadable batch has none. Returns false if the
+    /// map is full and may not grow; the keys noted until then are harmless, because their records stay.
+    pub async fn insert_batch(
+        &mut self,
+        batch: RecordBatch<'_>,
+        from: Offset,
+        may_grow: bool,
+        scratch: &mut Vec<u8>,
+        pause: &mut impl AsyncFnMut(),
+    ) -> bool {
+        assert!(!batch.is_control(), "the keys of markers replace no record");
+        let Some(records) = batch.readable_resting(scratch, pause).await else { return true };
+        for (number, record) in records.map_while(Result::ok).enumerate() {
+            if number % RECORDS_A_LOOK == RECORDS_A_LOOK - 1 {
+                pause().await;
+            }
+            let offset = batch.base_offset().plus(i64::from(record.offset_delta));
+            let Some(key) = record.key.filter(|_| offset >= from) else { continue };
+            if self.room() == 0 {
+                if !may_grow {
+                    return false;
+                }
+                self.grow();
+            }
+            self.insert(key, offset);
+        }
+        true
     }
 
     /// The largest offset noted for a key.

@@ -4,6 +4,7 @@
 
 pub mod cache_budget;
 pub(crate) mod compact;
+mod extents;
 pub(crate) mod flush;
 pub mod handover;
 pub mod index;

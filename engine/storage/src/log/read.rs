@@ -523,7 +523,7 @@ impl LogState {
 
 /// The first record of a batch at or after `timestamp`. Of a batch whose records cannot be read, as its client sent
 /// it, the header says what there is to say.
-async fn find_in_batch(
+pub async fn find_in_batch(
     batch: RecordBatch<'_>,
     timestamp: i64,
     log_start: Offset,

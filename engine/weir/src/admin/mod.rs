@@ -22,7 +22,7 @@ mod topic_changes;
 mod transaction;
 pub(crate) mod units;
 mod user;
-mod view;
+pub(crate) mod view;
 
 pub(crate) use connection::Where;
 

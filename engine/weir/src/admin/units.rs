@@ -142,7 +142,7 @@ fn calendar_time(text: &str) -> Option<i64> {
 }
 
 /// A size for people, in decimal units.
-pub(super) fn display_bytes(bytes: i64) -> String {
+pub(crate) fn display_bytes(bytes: i64) -> String {
     let units = [(1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
     match units.into_iter().find(|(factor, _)| bytes as f64 >= *factor) {
         Some((factor, unit)) => format!("{:.1} {unit}", bytes as f64 / factor),
@@ -151,7 +151,7 @@ pub(super) fn display_bytes(bytes: i64) -> String {
 }
 
 /// A duration for people, in its two largest units.
-pub(super) fn display_seconds(seconds: u64) -> String {
+pub(crate) fn display_seconds(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),

@@ -15,6 +15,7 @@ mod oauth;
 mod procfs;
 mod report;
 mod settings;
+mod store;
 
 use self::check::{Check, Finding, Findings, Status};
 use self::job::Job;
@@ -75,7 +76,7 @@ pub(crate) fn command() -> Command {
         .about("Check this machine, a node's directories and settings, and with -b a cluster")
         .long_about(None::<&str>)
         .after_help(
-            "Takes the same settings as `weir serve`, and changes nothing. With -b and no settings, \
+            "Takes the same settings as `weir serve`, and changes no data. With -b and no settings, \
              it checks only the cluster. Exits with code 1 if a check fails.",
         )
 }
@@ -180,6 +181,11 @@ fn node_jobs(config: &Arc<Config>, wants_metrics: bool, deadline: Nanos) -> Vec<
         let what = format!("{name}: the request for a token");
         let checks = async move |found: &Findings| found.add(oauth::token(name, &security).await);
         jobs.push(Job::of_checks(timed_out(oauth::TOKEN, &what, oauth::TOKEN_REMEDY), checks));
+    }
+    if let Some(store) = config.remote.store.clone() {
+        let what = format!("{}: the probe", store.location());
+        let checks = async move |found: &Findings| found.add(store::probe(store).await);
+        jobs.push(Job::of_checks(timed_out(store::NAME, &what, store::REMEDY), checks));
     }
     if wants_metrics {
         let config = Arc::clone(config);

@@ -11,6 +11,8 @@ PARTITION = f'{A},group="g",topic="t",partition="0"'
 MINUTES = 120
 ZERO, ONE = f"0x{MINUTES}", f"1x{MINUTES}"
 KEY_FETCH_FAILURES = f'weir_oauth_key_fetch_failures_total{{{A},listener="SASL_SSL"}}'
+UPLOAD_LAG = f"weir_remote_upload_lag_seconds{{{A}}}"
+CORRUPT_OBJECTS = f"weir_remote_corrupt_objects_total{{{A}}}"
 STARTED_LONG_AGO = {f"process_start_time_seconds{{{A}}}": f"-86400x{MINUTES}"}
 
 
@@ -43,6 +45,18 @@ def lag(seconds, records):
 
 def repaired(values):
     return {f"weir_refilled_bytes_total{{{A}}}": values}
+
+
+def uploads(failed):
+    """100 uploads a minute."""
+    return {
+        f'weir_remote_requests_total{{{A},operation="put"}}': rising(100),
+        f'weir_remote_request_errors_total{{{A},operation="put"}}': failed,
+    }
+
+
+def stalled(reason, values):
+    return {f'weir_remote_partitions_stalled{{{A},reason="{reason}"}}': values}
 
 
 # Each case has its series, and the only alert that fires, if any.
@@ -92,6 +106,22 @@ CASES = {
     "a group behind a transaction marker": (lag(rising(60), 1), None),
     "the identity provider is down": ({KEY_FETCH_FAILURES: rising(6)}, "WeirOAuthKeyFetchFailing"),
     "the identity provider restarts": ({KEY_FETCH_FAILURES: "0x112 6 12x6"}, None),
+    "the object store is down": (uploads(rising(100)), "WeirRemoteRequestsFailing"),
+    "the object store rejects 2% of uploads": (uploads(rising(2)), None),
+    "the object store restarts": (uploads("0x115 200x4"), None),
+    "a fenced cluster": (stalled("fenced", ONE), "WeirRemotePartitionsStalled"),
+    "a transaction of 15 minutes": (stalled("transaction", "0x104 1x15"), None),
+    "uploads fall behind": ({UPLOAD_LAG: rising(30)}, "WeirRemoteUploadLag"),
+    "uploads wait for a minute": ({UPLOAD_LAG: f"60x{MINUTES}"}, None),
+    "a corrupt object": (
+        STARTED_LONG_AGO | {CORRUPT_OBJECTS: "0x99 1x20"},
+        "WeirRemoteObjectCorrupt",
+    ),
+    "a corrupt object before the first scrape": (
+        {f"process_start_time_seconds{{{A}}}": "_x100 6000x20", CORRUPT_OBJECTS: "_x100 1x20"},
+        "WeirRemoteObjectCorrupt",
+    ),
+    "a corrupt object long ago": (STARTED_LONG_AGO | {CORRUPT_OBJECTS: ONE}, None),
     "one mistyped password": (
         {f'weir_logins_failed_total{{{A},listener="SASL_SSL"}}': "0x115 1x4"},
         None,

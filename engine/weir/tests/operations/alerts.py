@@ -150,7 +150,10 @@ def workload(node):
 def healthy_and_lagging(site):
     """A cluster and a standalone broker share one Prometheus: idle, busy, and with lag."""
     issue_certificate(site, 365)
-    cluster = [start(site, number, {}, voters=[1, 2, 3]) for number in (1, 2, 3)]
+    # Only brokers with an object store export the metrics of tiered storage.
+    (site.top / "store").mkdir()
+    store = {"weir.remote.storage.url": f"file://{site.top}/store"}
+    cluster = [start(site, number, store, voters=[1, 2, 3]) for number in (1, 2, 3)]
     standalone = start(site, 4, {})
     with Prometheus(site, {"weir-production": cluster, "staging": [standalone]}) as prometheus:
         for node in site.nodes.values():

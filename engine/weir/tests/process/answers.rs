@@ -189,7 +189,7 @@ fn a_setting_that_is_not_set_can_be_deleted_whatever_its_name() {
     ];
     assert_eq!(change(2, "t", &mixed), 0);
     assert_eq!(change(2, "t", &[("no.such.setting", set, Some("1"))]), INVALID_CONFIG);
-    // Settings that mean nothing here are kept, as far as they could mean something in Kafka.
+    // Settings without an effect on this topic are kept if they are valid. Tiering needs a store.
     for (name, good, bad) in [
         ("compression.gzip.level", "9", "10"),
         ("compression.lz4.level", "17", "0"),

@@ -3,6 +3,7 @@
 use crate::common::logged::{Logged, WEIR, serve, temporary};
 use crate::common::seccomp::Filter;
 use crate::common::{Broker, at_one_of_three_tries, free_port};
+use bucket::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -68,6 +69,23 @@ fn a_new_a_running_and_a_stopped_node_pass_and_stay_unchanged() {
     check().expect("ok", "dir.contents", "data of node 1");
     Report::of_node(&data, &["--node.id", "2"]).expect("fail", "dir.contents", "--node.id 1");
     assert_eq!(snapshot(dir.path()), before);
+}
+
+#[test]
+fn the_object_store_is_probed_and_left_empty() {
+    let (fake, dir) = (FakeThread::start(), temporary());
+    let flags = fake.settings("tests").into_iter().map(|(name, value)| format!("--{name}={value}"));
+    let flags: Vec<String> = flags.collect();
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let check = || Report::of_node(&dir.path().join("data"), &flags);
+    check().expect("ok", "remote.store", "s3://weir/tests");
+    assert_eq!(fake.with(|store| store.keys()), [""; 0]);
+    for (fault, remedy) in [(Fault::Denied, "credentials"), (Fault::IgnoreConditions, "atomic")] {
+        fake.with(move |store| store.set_faults(move |_| Some(fault)));
+        let report = check();
+        report.expect("fail", "remote.store", remedy);
+        assert!(!report.json.to_string().contains(SECRET_ACCESS_KEY));
+    }
 }
 
 #[test]

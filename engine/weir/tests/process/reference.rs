@@ -26,7 +26,6 @@ fn values(kind: &Kind) -> String {
         Kind::Ratio => range(0, 1),
         Kind::Version => "a Kafka version".into(),
         Kind::Flag => "boolean".into(),
-        Kind::Off => "false".into(),
         Kind::Word(words) => words.join(", "),
         Kind::Words(words) => format!("a list of {}", words.join(", ")),
         Kind::Replicas => "`PARTITION:BROKER,…` or `*`".into(),

@@ -32,7 +32,7 @@ fn batch(producer: Producer, sequence: i32, records: u8, transactional: bool) ->
 }
 
 /// What a transactional client does with one partition of topic `t`.
-trait Transactional {
+pub(crate) trait Transactional {
     fn init(&mut self, id: Option<&str>) -> Result<Producer, ErrorCode>;
     fn write(&mut self, version: i16, id: &str, partition: i32, batch: &[u8]) -> (ErrorCode, i64);
     fn end(&mut self, version: i16, id: &str, producer: Producer, commit: bool) -> EndTxnResponse;

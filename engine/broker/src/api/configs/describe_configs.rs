@@ -13,10 +13,8 @@ use metadata::alterations::{
 };
 use metadata::effective_config::{EffectiveConfig, Source, Value};
 use metadata::group_settings::GROUP_SETTINGS;
-use metadata::image::TIERED;
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::{ErrorCode, ids};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use wire::WireError;
 use wire::messages::{
@@ -140,12 +138,8 @@ fn topic(topics: Topics<'_>, name: &str, shown: Shown) -> Described {
         Some(set) if value.source == Source::Broker => broker_settings::source_of(set),
         _ => value.source.code(),
     };
-    let mut set = Cow::Borrowed(&topic.settings);
-    if image.tiered.contains(&topic.id) {
-        // It is not obeyed here; who is about to move the topic must hear of it all the same.
-        set.to_mut().insert(TIERED.to_owned(), "true".to_owned());
-    }
-    Ok(entries(EffectiveConfig { on_topic: &set, on_broker }, TOPIC_SETTINGS, source, shown))
+    let in_force = EffectiveConfig { on_topic: &topic.settings, on_broker };
+    Ok(entries(in_force, TOPIC_SETTINGS, source, shown))
 }
 
 /// A group that is not there may have settings, too.

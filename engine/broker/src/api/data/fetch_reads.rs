@@ -6,6 +6,7 @@ use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::ShardPart;
 use crate::observe::logging::{event, with_remedy};
 use crate::partitions::hosted_partition::{IdleFollower, Role};
+use crate::remote::reads;
 use crate::replication::leader_throttle;
 use crate::replication::replica_selector;
 use crate::shard::shard::Shard;
@@ -74,9 +75,7 @@ pub(super) fn read_cached(
     reading: Reading,
     share: &mut ShardPart,
 ) -> bool {
-    let (entries_before, pieces_before, bytes_before) =
-        (share.entries.len(), share.pieces.len(), share.bytes);
-    let (aborted_before, reading) = (share.aborted.len(), reading.within_memory(shard));
+    let (before, reading) = (share.mark(), reading.within_memory(shard));
     for (index, asked) in fetch.partitions().enumerate() {
         let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
         let first_piece = share.pieces.len();
@@ -85,6 +84,15 @@ pub(super) fn read_cached(
             continue;
         };
         let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
+        if hosted.is_remote(Offset(asked.fetch_offset)) {
+            // The second round gives a consumer that is this far behind its full allowance.
+            if reading.is_provisional {
+                share.roll_back(before);
+                return false;
+            }
+            read_remote(shard, &hosted, (fetch, &asked, index), (result, below), reading, share);
+            continue;
+        }
         if result.may_have_records()
             && let Some(bytes_max) = budget(&asked, reading, share)
         {
@@ -94,11 +102,7 @@ pub(super) fn read_cached(
                 Read::Bytes(bytes)
                     if !reading.is_provisional || share.bytes + bytes < reading.bytes_max => {}
                 Read::Bytes(_) | Read::Miss => {
-                    share.entries.truncate(entries_before);
-                    share.aborted.truncate(aborted_before);
-                    share.pieces.truncate(pieces_before);
-                    share.bytes = bytes_before;
-                    share.failed = share.entries.iter().any(|e| e.result.error != ErrorCode::None);
+                    share.roll_back(before);
                     return false;
                 }
             }
@@ -112,6 +116,38 @@ pub(super) fn read_cached(
     }
     share.hold(&shard.node.fetch_memory, share.bytes);
     true
+}
+
+/// Adds a partition whose records are in the bucket, as far as they are cached.
+fn read_remote(
+    shard: &Shard,
+    hosted: &Hosted,
+    (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
+    (mut result, below): (FetchResult, Offset),
+    reading: Reading,
+    share: &mut ShardPart,
+) {
+    let (first_piece, offset) = (share.pieces.len(), Offset(asked.fetch_offset));
+    let mut aborted = Vec::new();
+    if let Some(bytes_max) = budget(asked, reading, share).filter(|_| result.may_have_records()) {
+        match reads::read_cached(shard, hosted.id, (offset, below), bytes_max, &mut share.pieces) {
+            Ok(found) => aborted = found,
+            Err(error) => result = FetchResult::refused(error),
+        }
+        share.keep_within(first_piece, bytes_max);
+    }
+    if share.pieces.len() == first_piece {
+        return finish(share, hosted, fetch, reading, index as u32, result, first_piece);
+    }
+    if fetch.replica_id >= 0 {
+        share.shorten_gap(first_piece, offset);
+    }
+    share.push(index as u32, result, first_piece);
+    // More records exist, so the response does not wait for `min_bytes`.
+    share.is_news = true;
+    if fetch.isolation_level == READ_COMMITTED {
+        share.add_aborted(&aborted);
+    }
 }
 
 /// One partition's part of `read_with_disk`.
@@ -150,6 +186,12 @@ impl PartitionRead {
         reading: Reading,
         first_piece: usize,
     ) {
+        if self.hosted.is_remote(self.offset) {
+            // An eviction during the read has dropped the aborted transactions of these records. The
+            // response goes out at once, and the next fetch reads from the bucket.
+            share.pieces.truncate(first_piece);
+            share.is_news = true;
+        }
         if share.pieces.len() > first_piece {
             share.keep_within(first_piece, self.bytes_max);
             if fetch.replica_id >= 0 {
@@ -192,6 +234,11 @@ pub(super) async fn read_with_disk(
         };
         let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
         let offset = Offset(asked.fetch_offset);
+        if hosted.is_remote(offset) {
+            let place = (fetch, &asked, index as usize);
+            read_remote(shard, &hosted, place, (result, below), reading, share);
+            continue;
+        }
         let budget = budget(&asked, reading, share).filter(|_| result.may_have_records());
         let cached =
             budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
@@ -277,7 +324,7 @@ fn begin(
             replica_selector::check_follower(shard, hosted, from, epoch)
         }
         // The leader hears of it only once the files are gone.
-        None if from < hosted.log.log_start() && leader.check_epoch(epoch).is_ok() => {
+        None if from < hosted.log_start() && leader.check_epoch(epoch).is_ok() => {
             Err(ErrorCode::OffsetOutOfRange)
         }
         None if may_be_newer(shard, hosted, fetch, from) => Err(ErrorCode::NotLeaderOrFollower),
@@ -332,12 +379,12 @@ fn begin_copy(
     let known = hosted.leader.borrow().check_epoch(asked.current_leader_epoch);
     known.map_err(partition::FetchError::error_code)?;
     if let Some(last) = asked.last_fetched_epoch {
-        let (epoch, end) = hosted.log.end_of_epoch(last);
+        let (epoch, end) = hosted.end_of_epoch(last);
         if epoch < last || end < from {
             return Ok(Some(EpochEnd { epoch: epoch.0, end_offset: end.0 }));
         }
     }
-    if from < hosted.log.log_start() || from > hosted.log.log_end() {
+    if from < hosted.log_start() || from > hosted.log.log_end() {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let replica = (BrokerId(fetch.replica_id), fetch.replica_epoch);

@@ -1,7 +1,8 @@
 //! ListOffsets 1-11: v2 isolation, v4 leader epochs, v7 largest timestamp, v8 and v9 tiered offsets,
 //! v10 timeout, v11 what is not tiered yet (KIP-1023), which Kafka's followers send unasked. Timestamps are found exactly, inside batches.
 
-use crate::api::context::Partitions;
+use crate::api::context::{Partitions, Tiers};
+use crate::archive::failure::Failure;
 use crate::metadata::named::repeated;
 use crate::network::request::Request;
 use crate::observe::logging::warning_of;
@@ -9,9 +10,9 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use model::{ErrorCode, Offset};
-use runtime::budget::Budget;
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use wire::WireError;
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -35,11 +36,11 @@ pub(crate) async fn handle(
 ) -> Result<ListOffsetsResponse, WireError> {
     let asked = read::<ListOffsetsRequest>(request)?;
     let image = held.image();
-    let read_committed = asked.isolation_level == READ_COMMITTED;
+    let deadline = clock::now() + held.node().config.remote.list_offsets_timeout;
     let authorizer = held.authorizer(request);
     let may_copy =
         || held.is_for_brokers(request) && authorizer.may_on_cluster(Operation::ClusterAction);
-    let is_replica = asked.replica_id >= 0 && may_copy();
+    let reader = (asked.isolation_level == READ_COMMITTED, asked.replica_id >= 0 && may_copy());
     // Topics by number: a name may be long, and is not kept for each of its partitions.
     let numbers: Vec<usize> = {
         let mut known: BTreeMap<&str, usize> = BTreeMap::new();
@@ -80,8 +81,8 @@ pub(crate) async fn handle(
             let index = asked.partition_index;
             let mut answer = match known {
                 Some(id) => {
-                    let found = held.at(id, move |hosted, unpacked| async move {
-                        Ok(look_up(&hosted, &unpacked, asked, read_committed, is_replica).await)
+                    let found = held.at_owner(id, move |tiers, hosted| async move {
+                        look_up_until(&tiers, &hosted, asked, reader, deadline).await
                     });
                     found.await.unwrap_or_else(refused)
                 }
@@ -134,12 +135,24 @@ fn refused(error: ErrorCode) -> ListOffsetsPartitionResponse {
     ListOffsetsPartitionResponse { error_code: error.code(), ..Default::default() }
 }
 
-async fn look_up(
+/// Limits the time of a lookup that may wait for the object store.
+async fn look_up_until(
+    tiers: &Tiers,
     hosted: &HostedPartition,
-    unpacked: &Rc<Budget>,
     asked: ListOffsetsPartition,
-    read_committed: bool,
-    is_replica: bool,
+    reader: (bool, bool),
+    deadline: Nanos,
+) -> ListOffsetsPartitionResponse {
+    let may_wait = hosted.tier.start().is_some() || tiers.is_tiered(hosted);
+    let found = timer::before(may_wait.then_some(deadline), look_up(tiers, hosted, asked, reader));
+    found.await.unwrap_or_else(|| refused(ErrorCode::RequestTimedOut))
+}
+
+async fn look_up(
+    tiers: &Tiers,
+    hosted: &HostedPartition,
+    asked: ListOffsetsPartition,
+    (read_committed, is_replica): (bool, bool),
 ) -> ListOffsetsPartitionResponse {
     if let Err(error) = hosted.leader.borrow().check_epoch(asked.current_leader_epoch) {
         return refused(error.error_code());
@@ -166,9 +179,20 @@ async fn look_up(
     }
     let wanted = match asked.timestamp {
         LATEST => return at(visible_end, None),
-        EARLIEST | EARLIEST_LOCAL => return at(log_start, None),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return ListOffsetsPartitionResponse::default(),
-        MAX_TIMESTAMP => match hosted.log.max_timestamp().await {
+        EARLIEST => return at(log_start, None),
+        // A Kafka follower would look for the earlier records in its own remote storage.
+        EARLIEST_LOCAL | EARLIEST_PENDING_UPLOAD if is_replica && tiers.is_tiered(hosted) => {
+            return at(log_start, None);
+        }
+        EARLIEST_LOCAL => return at(hosted.log.log_start().max(log_start), None),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            return match tiers.tiered_end(hosted).await {
+                Ok(Some(end)) => at(end.plus(-i64::from(asked.timestamp == LATEST_TIERED)), None),
+                Ok(None) => ListOffsetsPartitionResponse::default(),
+                Err(error) => failed(&hosted.name, &error),
+            };
+        }
+        MAX_TIMESTAMP => match tiers.max_timestamp(hosted).await {
             Ok(timestamp) if timestamp >= 0 => timestamp,
             Ok(_) => return ListOffsetsPartitionResponse::default(),
             Err(error) => return failed(&hosted.name, &error),
@@ -176,14 +200,14 @@ async fn look_up(
         timestamp if timestamp >= 0 => timestamp,
         _ => return refused(ErrorCode::UnsupportedVersion),
     };
-    match hosted.log.find_timestamp(wanted, visible_end, unpacked).await {
+    match tiers.find_timestamp(hosted, wanted, visible_end).await {
         Ok(Some(found)) => at(found.offset, Some(found.timestamp)),
         Ok(None) => ListOffsetsPartitionResponse::default(),
         Err(error) => failed(&hosted.name, &error),
     }
 }
 
-fn failed(name: &str, error: &storage::StorageError) -> ListOffsetsPartitionResponse {
+fn failed(name: &str, error: &Failure) -> ListOffsetsPartitionResponse {
     warning_of!(None, "Failed to look up an offset by timestamp.", partition = name, error = error);
     refused(ErrorCode::KafkaStorageError)
 }

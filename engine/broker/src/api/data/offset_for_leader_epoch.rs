@@ -73,10 +73,7 @@ fn look_up(
         return EpochEndOffset::default();
     };
     // The current epoch ends where the log ends, also before it appended anything.
-    let (epoch, end) = if asked == current {
-        (current, hosted.log.log_end())
-    } else {
-        hosted.log.end_of_epoch(asked)
-    };
+    let (epoch, end) =
+        if asked == current { (current, hosted.log.log_end()) } else { hosted.end_of_epoch(asked) };
     EpochEndOffset { leader_epoch: Some(epoch), end_offset: end.0, ..Default::default() }
 }

@@ -5,6 +5,7 @@ use crate::network::connection_limits::Scope;
 use crate::observe::metrics::{label, put_header, put_metric};
 use crate::observe::topic_traffic::{Counts, TrafficTotals};
 use crate::observe::{request_counts, stages};
+use crate::remote::metrics::{self as remote_metrics, TierFigures};
 use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::Status;
 use crate::shard::node::Node;
@@ -26,6 +27,7 @@ struct ShardFigures {
     unavailable: usize,
     follower_lag: i64,
     oldest_transaction_ms: Option<i64>,
+    tier: TierFigures,
 }
 
 /// The latest figures of each shard, and the traffic that they have reported so far.
@@ -41,6 +43,7 @@ fn figures_of(shard: &Shard) -> ShardFigures {
     let offline = hosted.iter().filter(|one| one.log.is_offline()).count();
     ShardFigures {
         image: shard.image(),
+        tier: TierFigures::of(&hosted),
         active_shards: shard.routes.active_shards(),
         traffic: shard.traffic.drain(),
         unavailable: shard.logs.refusals().len() + offline,
@@ -105,6 +108,7 @@ impl BrokerPage {
         let all = || shards.iter().flatten();
         let Some(first) = all().next() else { return };
         node.scaling.put(shards.len(), first.active_shards, out);
+        remote_metrics::put(node, &all().map(|one| &one.tier).collect::<Vec<_>>(), out);
         put_partitions(&first.image, node.id(), out);
         let unavailable: usize = all().map(|one| one.unavailable).sum();
         put_metric(out, "weir_partitions_refused", unavailable);

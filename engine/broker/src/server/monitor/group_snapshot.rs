@@ -75,7 +75,7 @@ impl Snapshot {
             self.replicas.push(Replica {
                 id: hosted.id,
                 is_leader: hosted.role() != Role::Follows,
-                start: hosted.log.log_start().0,
+                start: hosted.log_start().0,
                 high_watermark: hosted.visible_end(false).0,
                 bytes: hosted.log.size_bytes(),
             });

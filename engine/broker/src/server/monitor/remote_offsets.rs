@@ -87,6 +87,11 @@ pub(super) async fn timestamps(
 async fn timestamp(shard: &Rc<Shard>, id: TopicPartition, offset: Offset) -> Option<i64> {
     let read_here = async move |owner: Rc<Shard>| {
         let (hosted, mut pieces) = (owner.replica(id)?, Vec::new());
+        let offset = offset.max(hosted.log_start());
+        if hosted.is_remote(offset) {
+            // A scrape downloads nothing, so the age of the object's newest record stands in.
+            return Some(hosted.tier.head()?.entry_at(offset)?.max_timestamp).filter(|ms| *ms >= 0);
+        }
         let (from, below) = (offset.max(hosted.log.log_start()), hosted.visible_end(false));
         hosted.log.read_disk(from, 1, below, &mut pieces).await.ok()?;
         timestamp_of(&pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat())

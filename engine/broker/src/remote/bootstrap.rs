@@ -1,0 +1,122 @@
+//! Starts a replica from the bucket: a new or lagging follower, or a leader after an unclean election.
+
+use crate::archive::failure::Failure;
+use crate::observe::logging::{info, warning};
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::tier;
+use crate::remote::agreement;
+use crate::replication::resync;
+use crate::shard::routes::Traffic;
+use crate::shard::shard::Shard;
+use model::{LeaderEpoch, Offset};
+use partition::Producers;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use tiering::{Head, Writer};
+
+/// Discards a replica that has records. Its empty successor gets the next round of maintenance.
+async fn discard(
+    shard: &Rc<Shard>,
+    hosted: &HostedPartition,
+    epoch: LeaderEpoch,
+) -> Result<(), Failure> {
+    resync::renew(shard, hosted.id, Some(epoch)).await.map_err(Failure::Local)?;
+    shard.membership.changed.notify();
+    Ok(())
+}
+
+/// Makes an empty replica continue at the head's end, unless it has changed meanwhile.
+async fn install(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    head: &Head,
+    producers: &Producers,
+    aborts_in: Option<LeaderEpoch>,
+) -> Result<(), Failure> {
+    let _route = shard.routes.enter(Traffic::Fetch).await;
+    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() > Offset::ZERO
+    {
+        return Err(Failure::Ended);
+    }
+    shard.reopen(hosted, tier::install(&hosted.log, head, producers, aborts_in)).await?;
+    shard.node.remote.bootstraps.fetch_add(1, Relaxed);
+    shard.membership.changed.notify();
+    info!("The replica starts from the bucket.", partition = hosted.name, offset = head.end);
+    Ok(())
+}
+
+/// Lets a follower outside the ISR skip the records that its leader would serve from the bucket. It does
+/// so once in an epoch, so that a leader whose log contradicts the bucket cannot cause a loop.
+pub(super) async fn follow(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    epoch: LeaderEpoch,
+) -> Result<(), Failure> {
+    if shard.remote.bootstrapped.borrow().get(&hosted.id) == Some(&epoch) {
+        return Ok(());
+    }
+    let archive = shard.remote.readable().await?;
+    let head = archive.head(hosted.id).await?.head;
+    let is_usable = !head.is_closed && head.last_epoch() <= Some(epoch);
+    let Some(last) = head.entries.last().filter(|_| is_usable) else { return Ok(()) };
+    let end = hosted.log.log_end();
+    if end > Offset::ZERO && end >= head.local_start.min(head.end) {
+        return Ok(());
+    }
+    let producers = archive.producers(hosted.id, last).await?;
+    if !shard.is_spare_replica(hosted.id, epoch) {
+        return Ok(());
+    }
+    match hosted.log.log_end() {
+        Offset::ZERO => {
+            shard.remote.bootstrapped.borrow_mut().insert(hosted.id, epoch);
+            install(shard, hosted, &head, &producers, None).await
+        }
+        end if end < head.local_start.min(head.end) => discard(shard, hosted, epoch).await,
+        _ => Ok(()),
+    }
+}
+
+/// Fences the earlier leaders before an uncleanly elected one takes writes. If the bucket has records
+/// that this replica lacks, the replica adopts them, so that no offset gets a second record.
+pub(super) async fn reconcile(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    epoch: LeaderEpoch,
+) -> Result<(), Failure> {
+    let (archive, id) = (shard.remote.archive().await?, hosted.id);
+    let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
+    let stored = archive.head(id).await?;
+    let mut head = Head::clone(&stored.head);
+    let differs = match agreement::check(shard, hosted, &head).await {
+        Err(Failure::Mismatch(_)) => head.end >= hosted.log.log_start(),
+        other => other.map(|()| false)?,
+    };
+    let Some(last) = head.entries.last().filter(|_| differs) else {
+        archive.swap(id, &stored, writer, head).await?;
+        hosted.tier.compared_in.set(Some(epoch));
+        if !hosted.is_closing() {
+            shard.take_role(hosted);
+        }
+        return Ok(());
+    };
+    let producers = archive.producers(id, last).await?;
+    // The markers of these transactions were in the records that the election has lost.
+    for (_, aborted) in tier::open_transactions(&producers, head.end) {
+        if !head.aborted.contains(&aborted) {
+            head.aborted.push(aborted);
+        }
+    }
+    let head = archive.swap(id, &stored, writer, head).await?.head;
+    if hosted.log.log_end() == Offset::ZERO {
+        return install(shard, hosted, &head, &producers, Some(epoch)).await;
+    }
+    warning!(
+        "The uncleanly elected leader lacks records that the bucket has; it discards its log and \
+         starts from the bucket.",
+        partition = hosted.name,
+        log_end_offset = hosted.log.log_end(),
+        offset = head.end
+    );
+    discard(shard, hosted, epoch).await
+}

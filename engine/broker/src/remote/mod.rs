@@ -1,0 +1,17 @@
+//! Tiered storage of a shard's partitions: uploads, eviction, retention in the bucket, and cold reads.
+//!
+//! `maintenance` runs one task at a time for each partition. No network wait holds up a fetch or a produce.
+
+mod agreement;
+mod bootstrap;
+mod compaction;
+mod compaction_pass;
+mod eviction;
+mod garbage;
+mod leader;
+pub(crate) mod lookup;
+pub(crate) mod maintenance;
+pub(crate) mod metrics;
+pub(crate) mod reads;
+pub(crate) mod topic_deletion;
+mod upload;

@@ -1,0 +1,50 @@
+//! A shard's part in tiered storage: which replicas may start from the bucket, and reopening them.
+
+use crate::partitions::hosted_partition::HostedPartition;
+use crate::shard::shard::Shard;
+use model::{LeaderEpoch, Offset, TopicPartition};
+use std::rc::Rc;
+use storage::directory::log_manager::Opened;
+use storage::{Recovered, StorageError};
+
+impl Shard {
+    /// Whether this broker tiers the partition's topic.
+    pub(crate) fn is_tiered(&self, id: TopicPartition) -> bool {
+        self.node.tiers()
+            && self.image().by_id.get(&id.topic_id).is_some_and(|topic| topic.tiering.is_enabled)
+    }
+
+    /// Whether another broker leads in this epoch, and no election counts on this replica.
+    pub(crate) fn is_spare_replica(&self, id: TopicPartition, epoch: LeaderEpoch) -> bool {
+        let (image, me) = (self.image(), self.node.id());
+        let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+        placed.is_some_and(|placed| {
+            let is_led = placed.leader != me && image.brokers.contains_key(&placed.leader);
+            let is_counted = placed.in_sync.contains(&me) || placed.eligible.contains(&me);
+            placed.leader_epoch == epoch && is_led && !is_counted
+        })
+    }
+
+    /// Whether an empty follower must look at the bucket before it fetches the whole history.
+    pub(crate) fn awaits_bootstrap(&self, hosted: &HostedPartition, epoch: LeaderEpoch) -> bool {
+        hosted.tier.has_store
+            && hosted.log.log_end() == Offset::ZERO
+            && hosted.tier.compared_in.get() != Some(epoch)
+            && self.is_tiered(hosted.id)
+            && self.is_spare_replica(hosted.id, epoch)
+    }
+
+    /// Takes a partition out of service while `work` changes its log, and then serves it again.
+    pub(crate) async fn reopen(
+        self: &Rc<Self>,
+        hosted: &HostedPartition,
+        work: impl Future<Output = Result<(), StorageError>>,
+    ) -> Result<(), StorageError> {
+        self.change_hosted().remove(&hosted.id);
+        hosted.give_back(&**self).await;
+        let (result, log) = (work.await, Rc::clone(&hosted.log));
+        self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])
+            .await;
+        result
+    }
+}

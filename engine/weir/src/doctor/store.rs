@@ -1,0 +1,24 @@
+//! Checks that the object store of tiered storage is reachable and has atomic conditional writes.
+
+use super::check::Check;
+use bucket::{Bucket, ErrorKind, Store, StoreConfig};
+
+pub(super) const NAME: &str = "remote.store";
+pub(super) const REMEDY: &str =
+    "check weir.remote.storage.url and weir.remote.storage.endpoint, and that the store is running";
+/// A starting broker probes under the same prefix, and so needs the same permissions.
+const PROBE_PREFIX: &str = "probe/";
+
+pub(super) async fn probe(config: StoreConfig) -> Check {
+    let location = config.location();
+    let Err(error) = Bucket::new(Store::new(config)).probe(PROBE_PREFIX).await else {
+        return Check::ok(NAME, format!("{location} is writable and has conditional writes"));
+    };
+    let remedy = match error.kind {
+        ErrorKind::Denied => "check the credentials, and allow them to get, put, list and delete",
+        ErrorKind::Unsupported => "use a store with atomic conditional writes",
+        ErrorKind::NotFound => "create the bucket, or correct weir.remote.storage.url",
+        ErrorKind::Conflict | ErrorKind::Unavailable => REMEDY,
+    };
+    Check::fail(NAME, format!("{location}: {error}"), remedy)
+}
