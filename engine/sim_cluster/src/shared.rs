@@ -65,6 +65,13 @@ pub struct Outcome {
     /// Records that the last reads missed, as they may: replaced by newer ones, or deleted.
     pub compacted: u64,
     pub expired: u64,
+    /// Objects that a head has named.
+    pub uploaded: u64,
+    /// Times that a replica was found to have evicted segments.
+    pub evicted: u64,
+    /// Records that consumers read after seeking back.
+    pub polled_again: u64,
+    pub store_faults: u64,
     /// Time that passed in the world.
     pub simulated_ms: u64,
     pub topics_made: u64,
@@ -106,6 +113,10 @@ impl Outcome {
         self.moved += other.moved;
         self.compacted += other.compacted;
         self.expired += other.expired;
+        self.uploaded += other.uploaded;
+        self.evicted += other.evicted;
+        self.polled_again += other.polled_again;
+        self.store_faults += other.store_faults;
         self.simulated_ms += other.simulated_ms;
         self.topics_made += other.topics_made;
         self.topics_deleted += other.topics_deleted;

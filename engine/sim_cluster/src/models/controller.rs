@@ -450,6 +450,15 @@ impl Controller {
             }
         }
         self.write(changed(key, &partition, &in_sync, partition.leader).into_iter().collect());
+        if partition.is_recovering {
+            let (topic_id, partition_id) = key;
+            self.write(vec![MetadataRecord::PartitionChangeRecord(PartitionChangeRecord {
+                partition_id,
+                topic_id,
+                leader_recovery_state: asked.leader_recovery_state,
+                ..Default::default()
+            })]);
+        }
         self.finish_move(key);
         let now = self.partition(key).expect("it is there");
         if now.leader.0 != broker {
@@ -539,6 +548,29 @@ impl Controller {
             let leader = me.leader_among(partition, &partition.in_sync, partition.leader);
             (leader != NOBODY).then(|| (partition.in_sync.to_vec(), leader))
         });
+    }
+
+    /// Makes a member of the ISR the leader of a topic's first partition.
+    #[cfg(test)]
+    pub(crate) fn elect(&mut self, topic_id: TopicId, leader: BrokerId) {
+        let partition = self.partition((topic_id, 0)).expect("the topic exists");
+        assert!(partition.in_sync.contains(&leader), "{leader:?} is not in the ISR");
+        let record = changed((topic_id, 0), partition, &partition.in_sync, leader);
+        self.write(record.into_iter().collect());
+    }
+
+    /// Makes any replica the leader and the whole ISR of a topic's first partition.
+    #[cfg(test)]
+    pub(crate) fn elect_uncleanly(&mut self, topic_id: TopicId, leader: BrokerId) {
+        self.write(vec![MetadataRecord::PartitionChangeRecord(PartitionChangeRecord {
+            partition_id: 0,
+            topic_id,
+            isr: Some(vec![leader.0]),
+            leader: leader.0,
+            leader_recovery_state: 1,
+            ..Default::default()
+        })]);
+        self.eligible.remove(&(topic_id, 0));
     }
 
     /// Whether nobody is missing anywhere.

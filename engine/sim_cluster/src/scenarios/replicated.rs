@@ -12,6 +12,7 @@ mod member_scenes;
 mod scaling_scenes;
 #[cfg(test)]
 mod scenes;
+pub(crate) mod tiered;
 #[cfg(test)]
 mod vote_scenes;
 
@@ -295,7 +296,7 @@ impl Run {
         let settings = BTreeMap::from_iter(settings.into_iter().chain(self.settings.clone()));
         let pairs = settings.into_iter().map(|(name, value)| (name.to_owned(), value));
         let mut config = Config::from_pairs(pairs).expect("settings that there are");
-        config.journal_bytes = 1024 * 1024;
+        config.journal_bytes = config.journal_bytes.min(1024 * 1024);
         let disks_fail = self.wear == Wear::Refusals;
         let usual = (1 + self.random.below(2) as usize, crate::load::alternating());
         let (shards, utilization) = self.scaling.unwrap_or(usual);

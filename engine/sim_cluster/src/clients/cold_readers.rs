@@ -1,0 +1,37 @@
+//! Consumers that keep seeking back into the history of tiered topics.
+
+use crate::clients::leaders::Leaders;
+use crate::clients::readers::seen;
+use crate::clients::visitors::any_partition;
+use crate::shared::{Shared, name_of, tick};
+use sim::history::{Operation, Outcome as Ended, Step};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Reads a few times from a random earlier position, until the faults stop. It is one of the
+/// `senders`. `Leaders` panics at OFFSET_OUT_OF_RANGE, because these topics keep every record.
+pub(crate) async fn read_history(shared: Rc<Shared>, process: u64, committed: bool) {
+    let mut leaders = Leaders::new(&shared);
+    let mut reached = BTreeMap::new();
+    while shared.is_troubled() {
+        let (topic, partition) = any_partition(&shared);
+        let reached: &mut i64 = reached.entry((topic, partition)).or_default();
+        let mut position = shared.below(*reached as u64 + 1) as i64;
+        let claimed = committed.then_some(position);
+        let mut operations = vec![Operation::Assign(vec![(name_of(topic, partition), claimed)])];
+        for _ in 0..=shared.below(4) {
+            shared.does(process, format!("reads {topic}-{partition} again from {position}"));
+            let Some(got) = leaders.fetch_as(topic, partition, position, committed).await else {
+                break;
+            };
+            position = got.next;
+            let records = seen(topic, &got);
+            shared.count(|outcome| outcome.polled_again += records.len() as u64);
+            operations.push(Operation::Poll { records, uncommitted: !committed, at: Some(tick()) });
+        }
+        *reached = position.max(*reached);
+        shared.keep(Step { process, outcome: Ended::Committed, operations, ..Step::default() });
+        shared.rest(60).await;
+    }
+    shared.senders.set(shared.senders.get() - 1);
+}

@@ -1,0 +1,127 @@
+//! Brokers with an object store, whose invariants are checked before each request to it.
+
+use crate::models::bucket_checker::BucketChecker;
+use crate::scenarios::replicated::Run;
+use crate::shape::TopicSettings;
+use bucket::fake::{self, FakeStore, Fault, Operation, Request};
+use model::{Offset, TopicPartition};
+use runtime::simulated::Disk;
+use runtime::socket::Listener;
+use runtime::world::MachineNumber;
+use std::cell::RefCell;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+
+const STORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, 1)), 9000);
+
+/// Sizes and intervals at which a few records go through every stage within a second.
+const SMALL: [(&str, &str); 8] = [
+    ("log.segment.bytes", "1024"),
+    ("log.retention.ms", "-1"),
+    ("log.retention.check.interval.ms", "40"),
+    ("weir.remote.object.bytes", "1024"),
+    ("weir.remote.upload.interval.ms", "100"),
+    ("weir.remote.cache.bytes", "1048576"),
+    ("weir.remote.delete.delay.ms", "100"),
+    ("remote.log.manager.task.interval.ms", "20"),
+];
+
+/// The settings of a topic that evicts each segment as soon as it may.
+pub(super) fn tiered_topic() -> TopicSettings {
+    vec![("remote.storage.enable", "true".to_owned()), ("local.retention.bytes", "1".to_owned())]
+}
+
+/// A replicated run, its store, and the checker of that store.
+pub(super) struct Cluster {
+    pub(super) run: Run,
+    pub(super) store: FakeStore,
+    pub(super) store_machine: MachineNumber,
+    pub(super) checker: Rc<RefCell<BucketChecker>>,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // The hook holds a clone of the store.
+        if !std::thread::panicking() {
+            self.store.clear_faults();
+        }
+    }
+}
+
+impl Cluster {
+    /// Adds a store to a run whose brokers have not started. The run's own settings take precedence.
+    pub(super) fn around(mut run: Run, store: FakeStore) -> Self {
+        let access = [
+            ("weir.remote.storage.url", format!("s3://{}/", fake::BUCKET)),
+            ("weir.remote.storage.endpoint", format!("http://{STORE}")),
+            ("weir.remote.storage.region", fake::REGION.to_owned()),
+            ("weir.remote.storage.access.key.id", fake::ACCESS_KEY_ID.to_owned()),
+            ("weir.remote.storage.secret.access.key", fake::SECRET_ACCESS_KEY.to_owned()),
+        ];
+        let small = SMALL.map(|(name, value)| (name, value.to_owned()));
+        run.settings.splice(..0, access.into_iter().chain(small));
+        let store_machine = run.world.add_machine(STORE.ip(), Disk::default());
+        let mut cluster = Self { run, store, store_machine, checker: Rc::default() };
+        cluster.start_store();
+        cluster.heal_store();
+        cluster
+    }
+
+    /// Starts the store's server. The objects outlive it.
+    pub(super) fn start_store(&mut self) {
+        let store = self.store.clone();
+        let serve = async move || {
+            store.serve(Listener::bind(STORE, false).expect("the port is free")).await;
+        };
+        self.run.world.start(self.store_machine, serve);
+    }
+
+    /// Installs the function that chooses the fault of each request.
+    pub(super) fn set_faults(&self, mut choose: impl FnMut(&Request) -> Option<Fault> + 'static) {
+        let (store, checker) = (self.store.clone(), Rc::clone(&self.checker));
+        self.store.set_faults(move |request| {
+            if request.operation != Operation::Get {
+                checker.borrow_mut().check(&store);
+            }
+            choose(request)
+        });
+    }
+
+    pub(super) fn heal_store(&self) {
+        self.set_faults(|_| None);
+    }
+
+    /// Checks the store now, and returns the objects that no head names.
+    pub(super) fn orphans(&self) -> Vec<String> {
+        self.checker.borrow_mut().check(&self.store);
+        self.checker.borrow().orphans(&self.store)
+    }
+
+    pub(super) fn until_swept(&mut self) {
+        let (store, checker) = (self.store.clone(), Rc::clone(&self.checker));
+        let shared = Rc::clone(&self.run.shared);
+        self.run.wait("a sweep", |_| {
+            checker.borrow_mut().check(&store);
+            let orphans = checker.borrow().orphans(&store);
+            shared.does(500, format!("the orphans are {orphans:?}"));
+            orphans.is_empty()
+        });
+    }
+}
+
+/// Where a replica's files say that its local log starts. With a journal they may lag or be missing.
+pub(super) fn local_start(run: &Run, broker: i32, id: TopicPartition) -> Option<Offset> {
+    let (disk, directory) = (&run.members[broker as usize - 1].disk, id.to_string());
+    let mut files = disk.files();
+    files.retain(|(path, _)| path.parent().is_some_and(|parent| parent.ends_with(&directory)));
+    let bases = files.iter().filter_map(|(path, _)| {
+        path.file_name()?.to_str()?.strip_suffix(".log")?.parse::<i64>().ok()
+    });
+    // The file `start` ends with the offset and a CRC.
+    let recorded =
+        files.iter().find(|(path, _)| path.ends_with("start")).and_then(|(path, size)| {
+            let bytes = (size.checked_sub(12)?..size - 4).map(|at| disk.byte_at(path, at));
+            Some(i64::from_be_bytes(bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()?))
+        });
+    bases.min().max(recorded).map(Offset)
+}

@@ -1,0 +1,172 @@
+//! Scenarios of retention, DeleteRecords and topic deletion in the bucket.
+
+use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data};
+use bucket::fake::{FakeStore, Fault, Operation};
+use std::time::Duration;
+use wire::messages::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
+
+impl Stage {
+    fn delete_below(&mut self, offset: i64) {
+        self.run.visit(async move |mut leaders| {
+            while leaders.start_of(TOPIC, 0).await < offset {
+                leaders.delete_records(TOPIC, offset).await;
+            }
+        });
+    }
+
+    fn data_keys(&self) -> Vec<String> {
+        self.store.keys().into_iter().filter(|key| key.ends_with(".data")).collect()
+    }
+}
+
+#[test]
+fn a_new_leader_counts_records_in_both_tiers_once() {
+    let mut stage = Stage::replicated();
+    stage.set("local.retention.bytes", "-2");
+    stage.set("retention.bytes", &(20 * batch(0, None).len()).to_string());
+    stage.write_and_upload(18);
+    stage.elect(2);
+    stage.pass(300);
+    assert_eq!((stage.head().start.0, stage.local_start(2)), (0, 0));
+    stage.check_records(0);
+    stage.write_and_upload(12);
+    stage.pass(300);
+    let start = stage.head().start.0;
+    assert!((8..=10).contains(&start), "20 of 30 records stay, in whole objects: {start}");
+    stage.until_swept();
+    stage.check_records(start);
+}
+
+#[test]
+fn records_deleted_inside_an_object_never_return() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(15);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    let entries = stage.head().entries;
+    let inside = entries[1..].iter().find(|entry| entry.end.since(entry.base()) > 1).unwrap();
+    let start = inside.base().0 + 1;
+    // The head keeps its old start, which a new replica must not bring back.
+    stage.set_faults(|request| (request.operation == Operation::Swap).then_some(Fault::Denied));
+    stage.delete_below(start);
+    stage.wipe(3);
+    stage.rejoin(3);
+    stage.kill(1);
+    for broker in [2, 3] {
+        stage.elect(broker);
+        stage.check_records(start);
+    }
+    assert_eq!(stage.head().start.0, 0);
+    stage.heal_store();
+    stage.until("the new start", |stage| stage.head().start.0 == start);
+    stage.until_swept();
+    assert_eq!(stage.head().entries[0], *inside);
+    stage.rejoin(1);
+    stage.elect(1);
+    stage.check_records(start);
+}
+
+#[test]
+fn a_deposed_leader_removes_nothing_from_the_bucket() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(15);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    let controller = stage.run.controller_machine;
+    stage.separate(1, controller, true);
+    stage.pass(1_000);
+    // The new leader has had no reason to claim the head, so the old one could still swap it.
+    let (head, mut peer) = (stage.head(), stage.run.peer_of(1));
+    assert_eq!(head.writer.epoch.0, 0);
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 9 }];
+    let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 0 };
+    stage.run.visit(async move |_| peer.ask::<_, DeleteRecordsResponse>(&request, 2).await);
+    stage.pass(500);
+    assert_eq!(stage.head(), head);
+    stage.kill(1);
+    stage.check_records(0);
+}
+
+#[test]
+fn uploads_resume_at_a_log_start_that_passed_the_head_during_an_outage() {
+    let mut stage = Stage::replicated();
+    stage.set("retention.bytes", &(9 * batch(0, None).len()).to_string());
+    stage.write_and_upload(6);
+    let old = stage.data_keys();
+    stage.set_faults(|_| Some(Fault::Unavailable));
+    stage.write(12);
+    stage.delete_below(11);
+    stage.pass(300);
+    assert_eq!(stage.head().end.0, 6);
+    stage.heal_store();
+    stage.until_uploaded();
+    stage.until_swept();
+    assert_eq!((stage.head().start.0, stage.head().entries[0].base().0), (11, 11));
+    assert!(old.iter().all(|key| !stage.store.contains(key)));
+    stage.until_evicted(1);
+    stage.check_records(11);
+}
+
+#[test]
+fn expired_objects_stay_for_the_delete_delay() {
+    let delay = [("weir.remote.delete.delay.ms", "2000")];
+    let mut stage = Stage::new(0, 1, FakeStore::new(), &delay).with_topic(1);
+    stage.write_and_upload(9);
+    let keys = stage.data_keys();
+    stage.pass(1_000);
+    stage.delete_below(9);
+    // The leader's first sweep falls into this time.
+    stage.pass(1_500);
+    assert_eq!((stage.head().entries.len(), stage.data_keys()), (0, keys));
+    stage.until_swept();
+}
+
+#[test]
+fn deleting_a_topic_during_an_upload_removes_only_the_objects_of_its_id() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(6);
+    stage.kill(3);
+    let late = Fault::Delay(Duration::from_millis(80));
+    let held = stage.fail_once(late, |request| is_data(request, Operation::Put));
+    stage.write(1);
+    stage.until("an upload", |_| held.borrow().is_some());
+    let old = stage.id;
+    stage.run.model().delete(old.topic_id);
+    stage.create_topic(1, 2);
+    stage.write_and_upload(9);
+    stage.rejoin(3);
+    let prefix = format!("/{}/", old.topic_id);
+    stage.until("the purge", |stage| stage.data_keys().iter().all(|key| !key.contains(&prefix)));
+    stage.pass(400);
+    assert_eq!(stage.orphans(), [""; 0]);
+    assert!(stage.checker.borrow().partitions[&old].head.is_closed);
+    stage.until_evicted(1);
+    stage.check_records(0);
+}
+
+#[test]
+fn a_cluster_that_has_lost_its_metadata_deletes_nothing() {
+    let store = FakeStore::new();
+    let mut stage = Stage::new(0, 1, store.clone(), &[]).with_topic(1);
+    stage.write_and_upload(6);
+    let (head, keys) = (stage.head(), stage.data_keys());
+    // This cluster has the same id, and has never heard of the topic.
+    Stage::new(8, 1, store, &[]).pass(600);
+    assert_eq!((stage.head(), stage.data_keys()), (head, keys));
+}
+
+#[test]
+fn objects_whose_head_is_missing_are_not_swept() {
+    let mut stage = Stage::single();
+    stage.set("local.retention.bytes", "-1");
+    stage.write_and_upload(6);
+    stage.set("remote.log.copy.disable", "true");
+    stage.kill(1);
+    let keys = stage.data_keys();
+    let head = stage.store.keys().into_iter().find(|key| key.ends_with("/head")).unwrap();
+    stage.store.remove(&head);
+    stage.rejoin(1);
+    stage.pass(500);
+    assert_eq!((stage.stalled(1, "mismatch"), stage.data_keys()), (1.0, keys));
+}

@@ -1,0 +1,16 @@
+//! Replicated clusters with tiered storage, whose object store is one more simulated machine.
+//!
+//! In: a seed. Out: what was checked, or a panic. Never: real files, sockets or time.
+
+mod cluster;
+#[cfg(test)]
+mod deletion_scenes;
+#[cfg(test)]
+mod fencing_scenes;
+#[cfg(test)]
+mod reading_scenes;
+#[cfg(test)]
+mod replica_scenes;
+pub(crate) mod simulation;
+#[cfg(test)]
+mod stage;

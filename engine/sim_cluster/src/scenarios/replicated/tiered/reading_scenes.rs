@@ -1,0 +1,129 @@
+//! Scenarios in which consumers read from a slow or failing store.
+
+use crate::clients::leaders::address_of;
+use crate::clients::peer::{Peer, batch_of};
+use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
+use bucket::fake::{FakeStore, Fault, Operation};
+use model::ErrorCode;
+use runtime::{clock, timer};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+#[test]
+fn slow_downloads_of_50_partitions_run_in_parallel_and_do_not_delay_a_hot_one() {
+    const COLD: i32 = 50;
+    const LATENCY: Duration = Duration::from_secs(2);
+    const MAX_BYTES: i32 = 4000;
+    let cache = [("weir.remote.cache.bytes", "33554432")];
+    let mut stage = Stage::new(0, 1, FakeStore::new(), &cache).with_topic(COLD + 1);
+    stage.run.visit(async |mut leaders| {
+        for partition in (1..=COLD).cycle().take(5 * COLD as usize) {
+            produce(&mut leaders, partition, 1, &batch(partition as u64, None)).await;
+        }
+    });
+    stage.pass(500);
+    stage.set("remote.log.copy.disable", "true");
+    stage.set_faults(|request| is_data(request, Operation::Get).then_some(Fault::Delay(LATENCY)));
+    stage.store.take_requests();
+    let mut peer = stage.run.peer_of(1);
+    let took_ns = stage.run.visit(async move |mut leaders| {
+        let (began, mut cold) = (clock::now(), BTreeSet::from_iter(1..=COLD));
+        while !cold.is_empty() {
+            let hot = produce(&mut leaders, 0, 1, &batch(0, None)).await;
+            let from: Vec<_> = [(0, hot)].into_iter().chain(cold.iter().map(|p| (*p, 0))).collect();
+            // The peer gives up on a response long before a download ends.
+            let got = peer.fetch_within(TOPIC, &from, false, MAX_BYTES, 300).await.unwrap();
+            let records: usize = got.iter().map(|got| got.records.len()).sum();
+            assert!(records * batch(0, None).len() <= MAX_BYTES as usize);
+            for got in got {
+                assert_eq!(got.error, ErrorCode::None);
+                assert!(got.partition > 0 || got.records == [(hot, 0)], "{got:?}");
+                if got.records.first() == Some(&(0, got.partition as u64)) {
+                    cold.remove(&got.partition);
+                }
+            }
+            timer::sleep(Duration::from_millis(100)).await;
+        }
+        clock::now().since(began)
+    });
+    let requests = stage.store.take_requests();
+    let gets: Vec<_> = requests.iter().filter(|request| is_data(request, Operation::Get)).collect();
+    let distinct: BTreeSet<_> =
+        gets.iter().map(|get| (&get.key, get.range.as_ref().map(|range| range.start))).collect();
+    assert!(gets.len() >= 2 * COLD as usize && gets.len() == distinct.len(), "{gets:?}");
+    let took = Duration::from_nanos(took_ns);
+    assert!(took > LATENCY && took < 8 * LATENCY, "{took:?}");
+}
+
+#[test]
+fn many_cold_readers_finish_within_a_cache_that_is_smaller_than_their_batches_together() {
+    const BATCHES: u64 = 12;
+    const READERS: u64 = 36;
+    const CACHE_BYTES: f64 = 1_048_576.0;
+    let mut stage = Stage::single();
+    stage.set("segment.bytes", "210000");
+    stage.run.visit(async |mut leaders| {
+        for value in 0..BATCHES {
+            let mut bytes = value.to_be_bytes().to_vec();
+            bytes.resize(200_000, 0);
+            produce(&mut leaders, 0, -1, &batch_of(&bytes, None)).await;
+        }
+    });
+    stage.set("segment.bytes", "1024");
+    stage.write_and_upload(8);
+    stage.until_evicted(1);
+    let (finished, machine) = (Rc::new(Cell::new(0)), stage.machine(2));
+    for reader in 0..READERS {
+        let mut peer = Peer::at(&stage.run.shared, (address_of(1), 9092).into());
+        let finished = Rc::clone(&finished);
+        stage.run.world.start(machine, async move || {
+            for offset in [reader % BATCHES, (reader + 1) % BATCHES] {
+                let (from, mut records) = ([(0, offset as i64)], Vec::new());
+                while records.is_empty() {
+                    let got = peer.fetch_within(TOPIC, &from, false, 1000, 2000).await;
+                    records.extend(got.into_iter().flatten().flat_map(|got| got.records));
+                }
+                assert_eq!(records, [(offset as i64, offset)]);
+            }
+            finished.set(finished.get() + 1);
+        });
+    }
+    let (deadline, mut most) = (stage.run.world.now() + Duration::from_secs(20), 0.0_f64);
+    while finished.get() < READERS {
+        assert!(stage.run.world.now() < deadline, "{} readers have finished", finished.get());
+        most = most.max(stage.metric(1, "weir_remote_cache_bytes"));
+        stage.pass(20);
+    }
+    assert!(most > 0.0 && most <= CACHE_BYTES, "{most}");
+}
+
+#[test]
+fn during_an_outage_produce_continues_nothing_is_evicted_and_no_offset_is_out_of_range() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(12);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    stage.set("local.retention.bytes", "-1");
+    stage.write_and_upload(9);
+    let starts = |stage: &Stage| [1, 2, 3].map(|broker| stage.local_start(broker));
+    let before = starts(&stage);
+    let faults = [Fault::Unavailable, Fault::Denied, Fault::Error(400, "ExpiredToken")];
+    for (fault, leader) in faults.into_iter().zip([1, 2, 3]) {
+        stage.set_faults(move |_| Some(fault));
+        stage.set("local.retention.bytes", "1");
+        stage.elect(leader);
+        for _ in 0..4 {
+            stage.write(2);
+            stage.pass(400);
+            let got = stage.fetch(leader, 0);
+            let is_retried = matches!(got.error, ErrorCode::None | ErrorCode::KafkaStorageError);
+            assert!(is_retried && got.next == 0, "{got:?}");
+        }
+        assert_eq!((starts(&stage), stage.stalled(leader, "store")), (before, 1.0));
+    }
+    stage.heal_store();
+    stage.until_uploaded();
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    stage.check_records(0);
+}

@@ -1,0 +1,208 @@
+//! Scenarios in which replicas evict, change roles, or start from the bucket.
+
+use crate::scenarios::replicated::scenes::producer_of;
+use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
+use bucket::fake::{FakeStore, Fault, Operation};
+use model::{Producer, ProducerId};
+use std::time::Duration;
+
+#[test]
+fn replicas_that_roll_at_different_offsets_continue_the_same_objects() {
+    let mut stage = Stage::new(0, 3, FakeStore::new(), &[]);
+    for (broker, bytes) in [(2, "1200"), (3, "1900")] {
+        stage.run.settings.push(("log.segment.bytes", bytes.to_owned()));
+        stage.kill(broker);
+        stage.rejoin(broker);
+    }
+    let mut stage = stage.with_topic(1);
+    for broker in [2, 3, 1, 3, 2, 1] {
+        stage.write(5);
+        stage.elect(broker);
+    }
+    stage.write_and_upload(1);
+    stage.pass(200);
+    let starts = [1, 2, 3].map(|broker| stage.local_start(broker));
+    assert!(starts.iter().all(|start| *start > 15), "{starts:?}");
+    let epochs: Vec<_> = stage.head().entries.iter().map(|entry| entry.name.epoch).collect();
+    assert!(epochs.chunk_by(|a, b| a == b).count() > 3, "{epochs:?}");
+    stage.check_records(0);
+}
+
+#[test]
+fn eviction_moves_no_log_start_offset_even_after_restarts() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(12);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    for restarts in [false, true] {
+        if restarts {
+            for broker in 1..=3 {
+                let machine = stage.machine(broker);
+                stage.run.world.cut_power(machine);
+                stage.kill(broker);
+                stage.rejoin(broker);
+            }
+        }
+        for broker in [2, 3, 1] {
+            stage.elect(broker);
+            stage.check_records(0);
+        }
+    }
+}
+
+#[test]
+fn a_wiped_replica_copies_only_what_the_bucket_lacks() {
+    let mut stage = Stage::replicated();
+    stage.set("local.retention.bytes", "-1");
+    stage.write_and_upload(30);
+    stage.set_faults(|request| is_data(request, Operation::Put).then_some(Fault::Denied));
+    stage.write(3);
+    stage.wipe(3);
+    stage.store.take_requests();
+    stage.rejoin(3);
+    // Nothing is evicted here, so the replica still has all that it has copied.
+    assert_eq!([1, 3].map(|broker| stage.local_start(broker)), [0, 30]);
+    let requests = stage.store.take_requests();
+    assert!(requests.iter().filter(|request| is_data(request, Operation::Get)).count() <= 2);
+    assert_eq!(stage.metric(3, "weir_remote_bootstraps_total"), 1.0);
+    stage.elect(3);
+    stage.check_records(0);
+}
+
+#[test]
+fn a_follower_that_is_behind_the_leaders_local_log_skips_to_the_bucket() {
+    let mut stage = Stage::replicated();
+    stage.write(4);
+    stage.kill(3);
+    stage.write_and_upload(12);
+    stage.until_evicted(1);
+    stage.write_and_upload(1);
+    stage.set("local.retention.bytes", "-1");
+    stage.rejoin(3);
+    assert_eq!(stage.local_start(3), 17);
+    stage.elect(3);
+    stage.write_and_upload(1);
+    stage.check_records(0);
+}
+
+#[test]
+fn an_unclean_leader_behind_the_head_adopts_the_bucket() {
+    let mut stage = Stage::replicated();
+    stage.write(4);
+    stage.kill(3);
+    stage.write_and_upload(8);
+    (1..=2).for_each(|broker| stage.kill(broker));
+    // It takes no write until it has seen the bucket.
+    stage.set_faults(|_| Some(Fault::Unavailable));
+    stage.start_as_unclean_leader(3);
+    stage.pass(300);
+    let mut peer = stage.run.peer_of(3);
+    let send = async move |_| peer.produce(9, None, 1, (TOPIC, 0), &batch(0, None)).await;
+    assert!(stage.run.visit(send).unwrap().0.is_retriable());
+    stage.heal_store();
+    stage.write_and_upload(4);
+    assert_eq!(stage.written[12].0, 12);
+    stage.check_records(0);
+    stage.start(2);
+    stage.rejoin(1);
+    stage.elect(1);
+    stage.check_records(0);
+}
+
+impl Stage {
+    /// Aborts a transaction of 14 records. The head then covers 12 of them, which one swap commits.
+    fn abort_across_the_heads_end(&mut self) {
+        let mut uploads = 0;
+        self.set("remote.log.copy.disable", "true");
+        self.run.visit(async |mut leaders| {
+            let producer = producer_of(&mut leaders, "t").await;
+            for sequence in 0..14 {
+                let batch = batch(0, Some((producer, sequence, true)));
+                leaders.send_batch_in("t", (TOPIC, 0), &batch, 0).await.unwrap();
+            }
+            leaders.end("t", producer, false, 0).await.unwrap();
+        });
+        self.write(1);
+        self.pass(100);
+        let end = self.head().end;
+        self.set_faults(move |request| {
+            uploads += u32::from(is_data(request, Operation::Put));
+            (uploads > 4 && is_data(request, Operation::Put)).then_some(Fault::Denied)
+        });
+        self.set("remote.log.copy.disable", "false");
+        self.until("an upload", |stage| stage.head().end > end);
+    }
+}
+
+#[test]
+fn a_replica_that_starts_inside_a_transaction_knows_its_abort_and_the_producers() {
+    let mut stage = Stage::replicated();
+    let first = batch(u64::MAX, Some((Producer { id: ProducerId(77_000), epoch: 0 }, 0, false)));
+    let resent = first.clone();
+    stage.run.visit(async move |mut leaders| produce(&mut leaders, 0, -1, &first).await);
+    stage.written.push((0, u64::MAX));
+    stage.write_and_upload(2);
+    stage.abort_across_the_heads_end();
+    // The power fails at later and later moments after the download of the producer snapshot.
+    for step in 0..8 {
+        stage.wipe(3);
+        stage.store.take_requests();
+        stage.start(3);
+        let (store, machine) = (stage.store.clone(), stage.machine(3));
+        let deadline = stage.run.world.now() + Duration::from_secs(20);
+        let is_download = |request: &_| is_data(request, Operation::Get);
+        stage.run.world.run_until(deadline, |_| store.take_requests().iter().any(is_download));
+        stage.run.world.run_for(Duration::from_micros(500 + 1_500 * step));
+        stage.run.world.cut_power(machine);
+        stage.kill(3);
+        stage.rejoin(3);
+        assert_eq!(stage.local_start(3), stage.head().end.0);
+        stage.elect(3);
+        let resent = resent.clone();
+        let send = async move |mut leaders| produce(&mut leaders, 0, -1, &resent).await;
+        assert_eq!(stage.run.visit(send), 0, "the batch is a duplicate");
+        stage.check_records(0);
+        stage.elect(1);
+    }
+    stage.elect(3);
+    stage.heal_store();
+    stage.write_and_upload(6);
+    stage.until_evicted(3);
+    stage.check_records(0);
+}
+
+#[test]
+fn an_unclean_leader_aborts_the_transaction_that_is_open_at_the_heads_end() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(3);
+    stage.abort_across_the_heads_end();
+    let end = stage.head().end.0;
+    stage.written.retain(|(offset, _)| *offset < end);
+    stage.wipe(3);
+    (1..=2).for_each(|broker| stage.kill(broker));
+    stage.heal_store();
+    stage.start_as_unclean_leader(3);
+    stage.write_and_upload(6);
+    assert_eq!((stage.written[3].0, stage.head().aborted.len()), (end + 1, 1));
+    stage.until_evicted(3);
+    stage.check_records(0);
+}
+
+#[test]
+fn an_open_transaction_is_not_uploaded_until_its_abort_can_be_listed() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(3);
+    let producer = stage.run.visit(async |mut leaders| {
+        let producer = producer_of(&mut leaders, "t").await;
+        for sequence in 0..6 {
+            let batch = batch(0, Some((producer, sequence, true)));
+            leaders.send_batch_in("t", (TOPIC, 0), &batch, 0).await.unwrap();
+        }
+        producer
+    });
+    stage.pass(150);
+    assert_eq!(stage.head().end.0, 3);
+    stage.run.visit(async move |mut leaders| leaders.end("t", producer, false, 0).await);
+    stage.write_and_upload(6);
+    stage.until_evicted(1);
+    stage.check_records(0);
+}

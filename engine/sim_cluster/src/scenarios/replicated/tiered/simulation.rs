@@ -1,0 +1,289 @@
+//! The `tiered` simulation: the clients and faults of `replicated` on tiered topics, together with
+//! cold consumers, wiped replicas and a faulty object store.
+
+use crate::clients::cold_readers::read_history;
+use crate::clients::leaders::Leaders;
+use crate::clients::short_logs::ShortLog;
+use crate::clients::visitors::{Controllers, TOPICS};
+use crate::models::bucket_checker::Stored;
+use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered_topic};
+use crate::scenarios::replicated::{Run, TROUBLES};
+use crate::shape::{Kind, Shape};
+use crate::shared::{Outcome, Shared, name_of};
+use bucket::fake::{FakeStore, Fault};
+use model::{BatchBuilder, BrokerId, Compression, Offset, PartitionIndex, TopicId, TopicPartition};
+use runtime::random::Random;
+use sim::history::{self, Operation, Outcome as Ended, Record, Step};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+use wire::messages::{MetadataRequest, MetadataResponse};
+
+/// A delayed request reaches the store within this time.
+const DELAY_MS_MAX: u64 = 1_500;
+/// The process under which the history has the contents of the store.
+const STORE_PROCESS: u64 = 40;
+
+/// The partitions that keep every record, by their names in the history.
+type Complete = BTreeMap<String, TopicPartition>;
+
+/// Runs one cluster with tiered storage to its end.
+///
+/// # Panics
+/// An invariant is violated.
+#[must_use]
+pub fn run_tiered(seed: u64) -> Outcome {
+    let mut run = Run::new(seed, seed % 3 == 2);
+    run.shared = Shared::shaped(run.random.next_u64(), shape(&mut run.random));
+    run.shared.brokers.set(run.brokers);
+    run.settings.clone_from(&run.shared.shape.settings);
+    let mut cluster = Cluster::around(run, FakeStore::new());
+    let began = cluster.run.world.now();
+    let complete = cluster.set_up();
+    cluster.start_clients();
+    for _ in 0..TROUBLES {
+        let ms = 5 + cluster.run.random.below(300);
+        cluster.run.world.run_for(Duration::from_millis(ms));
+        cluster.disturb_store();
+        match cluster.run.random.one_in(6) {
+            true => cluster.wipe_replica(),
+            false => cluster.run.trouble(),
+        }
+        cluster.run.wear_out();
+        cluster.check_evictions(&complete);
+    }
+    cluster.repair_store();
+    cluster.run.finish();
+    cluster.check_evictions(&complete);
+    cluster.record_store(&complete);
+    let anomalies = history::check(&cluster.run.shared.history.borrow());
+    assert!(anomalies.is_empty(), "seed {seed}: {} anomalies: {}", anomalies.len(), anomalies[0]);
+    cluster.sweep(&complete);
+    let mut outcome = cluster.run.shared.outcome.borrow().clone();
+    outcome.uploaded = cluster.checker.borrow().committed.len() as u64;
+    outcome.simulated_ms = cluster.run.world.now().since(began) / 1_000_000;
+    outcome.trace = cluster.run.world.trace();
+    outcome
+}
+
+fn shape(random: &mut Random) -> Shape {
+    let mut any = |all: &[u64]| all[random.below(all.len() as u64) as usize];
+    let settings = vec![
+        ("log.segment.bytes", any(&[1024, 1024, 4096]).to_string()),
+        ("log.cleaner.backoff.ms", "100".to_owned()),
+        ("log.cleaner.dedupe.buffer.size", "4096".to_owned()),
+        ("log.cleaner.min.cleanable.ratio", "0.1".to_owned()),
+        ("weir.remote.object.bytes", any(&[1024, 1024, 4096]).to_string()),
+        ("weir.remote.uploads.max", any(&[1, 4]).to_string()),
+        ("weir.remote.upload.interval.ms", any(&[100, 400]).to_string()),
+        ("weir.remote.delete.delay.ms", any(&[0, 200]).to_string()),
+        ("remote.log.manager.task.interval.ms", any(&[20, 60]).to_string()),
+    ];
+    let with = |more: &[(&'static str, u64)]| {
+        let more = more.iter().map(|(name, value)| (*name, value.to_string()));
+        tiered_topic().into_iter().chain(more).collect::<Vec<_>>()
+    };
+    let mut table = with(&[("delete.retention.ms", any(&[100, 86_400_000]))]);
+    table.push(("cleanup.policy", "compact".to_owned()));
+    let window = with(&[("retention.bytes", 3000)]);
+    Shape {
+        pace: any(&[8, 16]),
+        padding_bytes_max: 300,
+        has_hasty_writer: any(&[0, 1]) == 1,
+        settings,
+        short_logs: vec![(Kind::Trimmed, with(&[])), (Kind::Window, window), (Kind::Table, table)],
+        ..Shape::default()
+    }
+}
+
+fn any_fault(random: &mut Random) -> Fault {
+    let delay = Duration::from_millis(random.below(DELAY_MS_MAX));
+    match random.below(9) {
+        0 | 1 => Fault::LandLate(delay),
+        2 => Fault::Delay(delay),
+        3 => Fault::LoseResponse,
+        4 => Fault::Unavailable,
+        5 => Fault::Denied,
+        6 => Fault::CutBody,
+        7 => Fault::FailOneKey,
+        _ => Fault::CloseAfterResponse,
+    }
+}
+
+impl Cluster {
+    /// Starts the brokers and creates the topics.
+    fn set_up(&mut self) -> Complete {
+        let run = &mut self.run;
+        (1..=run.brokers).for_each(|broker| run.start(broker));
+        run.wait("all brokers", Run::is_complete);
+        TOPICS.into_iter().for_each(|topic| run.make(topic, tiered_topic()));
+        // Kafka's controllers do not allow a compacted topic to be tiered.
+        let has_own = matches!(run.controllers, Controllers::Own(_));
+        for (kind, settings) in run.shared.shape.short_logs.clone() {
+            if kind != Kind::Table || has_own {
+                let log = ShortLog::new(kind);
+                run.make((log.topic(), 1, 3, 2), settings);
+                run.short_logs.push(log);
+            }
+        }
+        run.until_done();
+        let ids = self.topic_ids();
+        let partitions = TOPICS.iter().flat_map(|&(topic, partitions, ..)| {
+            let topic_id = ids[topic];
+            (0..partitions).map(move |index| {
+                let id = TopicPartition { topic_id, partition: PartitionIndex(index) };
+                (name_of(topic, index), id)
+            })
+        });
+        partitions.collect()
+    }
+
+    fn topic_ids(&mut self) -> BTreeMap<String, TopicId> {
+        let ids = Rc::new(RefCell::new(BTreeMap::new()));
+        let (shared, found) = (Rc::clone(&self.run.shared), Rc::clone(&ids));
+        self.run.world.start(self.run.client, async move || {
+            let request = MetadataRequest { topics: None, ..Default::default() };
+            while !TOPICS.iter().all(|(topic, ..)| found.borrow().contains_key(*topic)) {
+                shared.rest(20).await;
+                let response: Option<MetadataResponse> =
+                    Leaders::new(&shared).any().ask(&request, 12).await;
+                let topics = response.into_iter().flat_map(|response| response.topics);
+                found.borrow_mut().extend(topics.filter_map(|one| Some((one.name?, one.topic_id))));
+            }
+        });
+        self.run.wait("the topic ids", |run| !run.world.is_running(run.client));
+        ids.take()
+    }
+
+    fn start_clients(&mut self) {
+        self.run.start_clients(false);
+        for (process, committed) in [(30, true), (31, false)] {
+            let shared = Rc::clone(&self.run.shared);
+            shared.senders.set(shared.senders.get() + 1);
+            self.run.world.start(self.run.client, move || read_history(shared, process, committed));
+        }
+    }
+
+    /// Chooses how the store behaves until the next call.
+    fn disturb_store(&mut self) {
+        self.repair_store();
+        let mut random = Random::new(self.run.random.next_u64());
+        let shared = Rc::clone(&self.run.shared);
+        match random.below(10) {
+            0..3 => {}
+            3 => self.run.world.kill(self.store_machine),
+            4 => {
+                let broker = self.run.members[random.below(3) as usize].machine;
+                self.run.world.cut_link(broker, self.store_machine, true);
+            }
+            kind => {
+                let outage = (kind == 5).then(|| any_fault(&mut random));
+                let one_in = if outage.is_some() { 1 } else { 3 + random.below(10) };
+                self.set_faults(move |_| {
+                    let fault = outage.unwrap_or_else(|| any_fault(&mut random));
+                    let fault = random.one_in(one_in).then_some(fault);
+                    shared.count(|outcome| outcome.store_faults += u64::from(fault.is_some()));
+                    fault
+                });
+            }
+        }
+    }
+
+    fn repair_store(&mut self) {
+        self.heal_store();
+        if !self.run.world.is_running(self.store_machine) {
+            self.start_store();
+        }
+        for member in &self.run.members {
+            self.run.world.cut_link(member.machine, self.store_machine, false);
+        }
+    }
+
+    /// Kills a broker, and replaces its disk if no partition depends on it any more.
+    fn wipe_replica(&mut self) {
+        let run = &mut self.run;
+        let Controllers::Model(node) = run.controllers.clone() else { return run.trouble() };
+        let broker = 1 + run.random.below(run.brokers as u64) as i32;
+        let member = &run.members[broker as usize - 1];
+        run.world.kill(member.machine);
+        run.world.run_for(Duration::from_millis(450));
+        if !node.controller.borrow().counts_on(BrokerId(broker)) {
+            member.disk.lose(Path::new("/data"));
+            run.shared.count(|outcome| outcome.disks_lost += 1);
+        }
+        run.start(broker);
+    }
+
+    /// No replica has evicted a record that the store does not have.
+    fn check_evictions(&self, complete: &Complete) {
+        self.orphans();
+        for (name, id) in complete {
+            let end = self.checker.borrow().end_of(*id);
+            for broker in 1..=self.run.brokers {
+                let start = local_start(&self.run, broker, *id).unwrap_or(Offset::ZERO);
+                assert!(start <= end, "{name} starts at {start:?} on {broker}, beyond {end:?}");
+                self.run.shared.count(|outcome| outcome.evicted += u64::from(start > Offset::ZERO));
+            }
+        }
+    }
+
+    /// Adds the records in the store to the history, as if a consumer had read them.
+    fn record_store(&self, complete: &Complete) {
+        for (name, id) in complete {
+            let checker = self.checker.borrow();
+            let values = checker.partitions.get(id).map(Stored::values);
+            let record = |(offset, value)| Record { partition: name.clone(), offset, value };
+            let records = values.into_iter().flatten().map(record).collect();
+            let operations = vec![Operation::Poll { records, uncommitted: true, at: None }];
+            let (process, outcome) = (STORE_PROCESS, Ended::Committed);
+            self.run.shared.keep(Step { process, outcome, operations, ..Step::default() });
+        }
+    }
+
+    /// Has new leaders upload a record each. They must claim their heads for that, and then sweep.
+    fn sweep(&mut self, complete: &Complete) {
+        let run = &mut self.run;
+        for broker in 1..=run.brokers {
+            if !run.world.is_running(run.members[broker as usize - 1].machine) {
+                run.start(broker);
+            }
+        }
+        run.until_whole_for(Duration::from_millis(300));
+        run.elect_others();
+        run.until_done();
+        let before: Vec<_> =
+            complete.values().map(|id| self.checker.borrow().end_of(*id)).collect();
+        let short = self.run.short_logs.iter().map(|log| (log.topic(), 1));
+        let topics: Vec<_> = short.chain(TOPICS.map(|(topic, count, ..)| (topic, count))).collect();
+        let shared = Rc::clone(&self.run.shared);
+        self.run.world.start(self.run.client, async move || {
+            let mut leaders = Leaders::new(&shared);
+            for (topic, partitions) in topics {
+                for partition in 0..partitions {
+                    while leaders.produce(topic, partition, -1, &keyed_record()).await.is_none() {
+                        shared.rest(20).await;
+                    }
+                }
+            }
+        });
+        let checker = Rc::clone(&self.checker);
+        let store = self.store.clone();
+        self.run.wait("the last uploads", |run| {
+            checker.borrow_mut().check(&store);
+            let mut pairs = complete.values().zip(&before);
+            !run.world.is_running(run.client)
+                && pairs.all(|(id, end)| checker.borrow().end_of(*id) > *end)
+        });
+        self.until_swept();
+    }
+}
+
+/// A batch that a compacted topic accepts too.
+fn keyed_record() -> Vec<u8> {
+    let mut builder = BatchBuilder::default();
+    builder.begin(0);
+    builder.push(0, Some(&[0]), Some(&[0; 8]), &[]);
+    builder.finish(Compression::None).to_vec()
+}
