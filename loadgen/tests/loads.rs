@@ -106,6 +106,51 @@ fn a_backlog_piles_up_and_is_read() {
     assert!(json["latency"]["end_to_end"]["max_ms"].as_f64().unwrap() > 800.0, "{text}");
 }
 
+/// Runs a tiered load that is evicted, one that stays local and a tail reader for this time.
+/// Returns their results and the output.
+fn mix_with_cold_backlogs(duration: &str) -> ([Value; 3], String) {
+    let (dir, store) = (temporary(), temporary());
+    let url = format!("weir.remote.storage.url=file://{}", store.path().display());
+    let load = "--rate 1000 --cold-backlog 0.5MB --topic-config remote.storage.enable=true \
+                --topic-config segment.bytes=1048576";
+    let [evicted, kept] =
+        [1, 1 << 30].map(|bytes| format!("{load} --topic-config local.retention.bytes={bytes}"));
+    let mut args = words("mix --warmup 0s --quiet");
+    args.extend(["--broker-config", &url, "--load", &evicted, "--load", &kept]);
+    args.extend(["--load", "--rate 200", "--duration", duration]);
+    args.extend(words("--broker-config remote.log.manager.task.interval.ms=100"));
+    args.extend(words("--broker-config log.retention.check.interval.ms=100"));
+    let output = loadgen(&args, &dir);
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let results = [1, 2, 3].map(|number| {
+        let path = dir.path().join(format!("result/load-{number}/result.json"));
+        let json: Value = serde_json::from_slice(&std::fs::read(path).expect(&text)).unwrap();
+        assert!(json["verification"]["complete"] == true && json["verification"]["lost"] == 0);
+        json
+    });
+    (results, text)
+}
+
+#[test]
+fn a_cold_backlog_is_read_from_tiered_storage_beside_a_tail_reader() {
+    // A busy machine needs a longer run.
+    let mut runs = ["4s", "15s", "60s"].into_iter().map(mix_with_cold_backlogs);
+    let finished = runs.find(|([cold, ..], _)| !cold["cold_reads"]["read_s"].is_null());
+    let ([cold, local, tail], text) = finished.expect("no run measured cold reads");
+    let found = |name: &str| cold["cold_reads"][name].as_f64().unwrap_or(f64::NAN);
+    assert!(found("bytes") >= 5e5 && found("bytes_per_s") > 0.0, "{}", cold["cold_reads"]);
+    assert!(text.contains("Load 1: Cold reads reached") && !text.contains("Load 2:"), "{text}");
+    assert!(local["outcome"] != "passed" && local.to_string().contains("only 0.0 of 0.5 MB left"));
+    assert!(tail["cold_reads"].is_null());
+}
+
+#[test]
+fn a_cold_backlog_is_refused_without_tiering() {
+    let output = loadgen(&words("--cold-backlog 1MB --duration 1s --quiet"), &temporary());
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && text.contains("is not tiered"), "{text}");
+}
+
 #[test]
 fn a_warm_up_ends_once_all_has_settled() {
     let line = "--rate 1000 --partitions 2 --warmup auto --duration 1s --quiet";

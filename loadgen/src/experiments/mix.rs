@@ -162,8 +162,12 @@ fn report(runs: &[NamedRun], output: &Output) -> Result<(), Failure> {
         ]
     };
     let rows: Vec<Vec<String>> = runs.iter().map(row).collect();
-    let note = "The workloads ran concurrently, so each report shows their combined CPU and memory \
-                usage. Throttle times are summed over a workload's connections.";
+    let mut note = "The workloads ran concurrently, so each report shows their combined CPU and \
+                    memory usage. Throttle times are summed over a workload's connections."
+        .to_owned();
+    for (number, run) in (1..).zip(runs) {
+        note.extend(summary::cold_reads(&run.result).map(|text| format!(" Load {number}: {text}")));
+    }
     let body = format!(
         "<h1>{} concurrent workloads</h1><p class=\"lead\">{}</p>{}<p>{note}</p>{}",
         runs.len(),

@@ -123,6 +123,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("consumer-delay", Run, &[ConsumersToConfigure]),
     ("consume-rate", Run, &[ConsumersToConfigure]),
     ("backlog", Run, &[Consumers]),
+    ("cold-backlog", Run, &[Consumers]),
     ("group-protocol", Run, &[ConsumersToConfigure]),
     ("session-timeout-ms", Run, &[ConsumersToConfigure, ClassicGroup]),
     ("heartbeat-interval-ms", Run, &[ConsumersToConfigure, ClassicGroup]),

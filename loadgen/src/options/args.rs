@@ -269,6 +269,10 @@ pub(crate) struct Args {
     /// measurement, then measure how long they take to catch up
     #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
     pub(crate) backlog: f64,
+    /// Pause consumers until this many unread bytes, such as 1GB, have left the brokers' disks,
+    /// then measure how fast they read them from tiered storage. The topic must be tiered
+    #[arg(long, default_value_t = 0.0, value_parser = parse_bytes, value_name = "BYTES", help_heading = "Consumers")]
+    pub(crate) cold_backlog: f64,
     /// Group protocol: classic, consumer (KIP-848, broker-side assignment) or share (KIP-932,
     /// per-record acknowledgement)
     #[arg(long, value_enum, default_value_t = GroupProtocol::Classic, value_name = "PROTOCOL", help_heading = "Consumers")]
@@ -620,6 +624,7 @@ impl Args {
         if self.duration < Duration::from_millis(10) {
             return wrong("--duration must be at least 10ms");
         }
+        self.check_cold_backlog()?;
         self.check_record_limit()?;
         self.check_cluster()?;
         for assertion in &self.assert {
@@ -638,6 +643,20 @@ impl Args {
 
 /// What a cluster, producers and records are asked that does not go together.
 impl Args {
+    fn check_cold_backlog(&self) -> Result<(), String> {
+        let conflicts = [
+            ("--backlog", self.backlog > 0.0),
+            ("--consumers 0", self.consumer_count() == 0),
+            ("--late-groups", self.late_groups > 0),
+            ("--scale-consumers", self.scale_consumers),
+            ("--group-protocol share", self.group_protocol == GroupProtocol::Share),
+        ];
+        match conflicts.into_iter().find(|(_, is_set)| *is_set && self.cold_backlog > 0.0) {
+            Some((flag, _)) => Err(format!("--cold-backlog cannot be used with {flag}; omit one")),
+            None => Ok(()),
+        }
+    }
+
     /// What is asked of a cluster that only an embedded one has, or only one of the user's.
     fn check_cluster(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());

@@ -157,6 +157,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
         .chain(quota_limit(result))
         .chain(skipped(result))
         .chain(backlog(result))
+        .chain(cold_reads(result))
         .chain(unidentified(result))
         .map(|text| Finding { text, is_failure: false });
     failures.chain(circumstances).collect()
@@ -276,6 +277,19 @@ fn backlog(result: &RunResult) -> Option<String> {
         ),
         None => format!("{growth} The groups had NOT CAUGHT UP when the measurement ended."),
     })
+}
+
+/// The outcome of `--cold-backlog`. A run that did not finish reading is invalid instead.
+pub(crate) fn cold_reads(result: &RunResult) -> Option<String> {
+    let cold = result.cold_reads.as_ref().filter(|_| result.verification.skipped == 0)?;
+    Some(format!(
+        "Cold reads reached {:.1} MB/s: from second {:.1}, consumers read {:.1} MB that had left \
+         the brokers' disks in {:.2} s.",
+        cold.bytes_per_s? / 1e6,
+        cold.read_from_s?,
+        cold.bytes / 1e6,
+        cold.read_s?
+    ))
 }
 
 fn unidentified(result: &RunResult) -> Option<String> {

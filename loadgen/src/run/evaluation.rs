@@ -186,6 +186,7 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
         copies: found.copies.take(),
         transactions: args.is_transactional().then(|| transactions(&produced)),
         backlog: found.backlog.take(),
+        cold_reads: found.cold_reads.take(),
         partitions: found.sampler.partitions(&acknowledged_by_slot(&found)),
         series: std::mem::take(&mut found.monitor.samples),
         heat: std::mem::take(&mut found.monitor.heat),

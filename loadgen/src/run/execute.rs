@@ -14,10 +14,10 @@ use crate::run::monitor::Monitor;
 use crate::run::replicas::ReplicaMonitor;
 use crate::run::target::Target;
 use crate::run::topics::{Keeping, bootstrap, clean_up, delete_topics, settings_of, topics_of};
-use crate::run::{cluster, environment, registry};
+use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
 use crate::verdict::result::{
-    BacklogFound, ClusterFound, CopiesFound, Environment, FaultFound, RunResult,
+    BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound, RunResult,
 };
 use crate::workers::advertised::with_reachable_leaders;
 use crate::workers::agent::Coordinator;
@@ -131,6 +131,7 @@ impl Ready {
                 .map_err(Failure::usage)?;
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
         let views = topics_of(&mut connection, args, run, made).await?;
+        cold_reads::require_tiered(&mut connection, args, &views).await?;
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
         let keeping = Keeping::of_all(&mut connection, args, &views).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
@@ -282,7 +283,7 @@ async fn measure(
 
     let mut monitor = Monitor::new(&args, &progress, target, planned, dir, exposed);
     let watched = watch(&ready, &mut crew, target, session, &mut monitor, dir).await;
-    let Watched { window, cut, mut sampler, faults, copies, backlog } = watched;
+    let Watched { window, cut, mut sampler, faults, copies, backlog, cold_reads } = watched;
     let limit = drained_by(&args, window, cut.is_some());
     let drained = match &cut {
         Some(AbortReason::Gone(_)) => None,
@@ -310,6 +311,7 @@ async fn measure(
         cluster: ready.cluster,
         topic_settings: ready.topic_settings,
         backlog,
+        cold_reads,
         agents: crew.clocks(),
         lost: crew.lost(),
         environment: ready.environment,
@@ -337,6 +339,7 @@ struct Watched {
     faults: Vec<FaultFound>,
     copies: Option<CopiesFound>,
     backlog: Option<BacklogFound>,
+    cold_reads: Option<ColdReadsFound>,
 }
 
 /// Looks on while records are sent, makes the trouble that was asked for, and ends the run where it has no more sense.
@@ -391,15 +394,10 @@ async fn watch(
     let listen = pulse.watch(&watching, &suffering);
     let copies = ReplicaMonitor::of(&ready.job.layout);
     let count = copies.watch(args, target.servers(), &watching);
-    let (cut, _) = both(work, both(look, both(suffer, both(listen, count)))).await;
-    let planned = progress.window();
-    let mut window = planned;
-    if args.num_records.is_some() || cut.is_some() {
-        // The window ends where the records did.
-        let end = cut.as_ref().map_or_else(clock::now, |(at, _)| *at);
-        let end = end.min(planned.end()).max(Nanos(planned.start().0 + 1_000_000));
-        window = Window::new(planned.start(), end);
-    }
+    let cold = cold_reads::watch(&ready.job, |held| crew.hold_consumers(held), &watching);
+    let others = both(look, both(suffer, both(listen, count)));
+    let ((cut, cold_reads), _) = both(both(work, cold), others).await;
+    let window = measured_window(args, progress.window(), cut.as_ref().map(|(at, _)| *at));
     monitor.close();
     monitor.ask_stages().await;
     let sampler = sampler.borrow_mut().take().expect("put back after each look");
@@ -410,7 +408,17 @@ async fn watch(
         faults: faults.into_inner(),
         copies: copies.found(),
         backlog: backlog.map(Backlog::found),
+        cold_reads,
     }
+}
+
+/// The window of a run that was aborted or has a record limit ends with its records.
+fn measured_window(args: &Args, planned: Window, aborted_at: Option<Nanos>) -> Window {
+    if args.num_records.is_none() && aborted_at.is_none() {
+        return planned;
+    }
+    let end = aborted_at.unwrap_or_else(clock::now).min(planned.end());
+    Window::new(planned.start(), end.max(Nanos(planned.start().0 + 1_000_000)))
 }
 
 /// Workers on this machine, or on others.

@@ -6,7 +6,7 @@ use crate::run::lag::LagSampler;
 use crate::run::monitor::Monitor;
 use crate::run::target::Target;
 use crate::verdict::result::{
-    AgentClock, BacklogFound, ClusterFound, CopiesFound, Environment, FaultFound,
+    AgentClock, BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound,
 };
 use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
@@ -45,6 +45,7 @@ pub(crate) struct Measurements<'r> {
     pub(crate) cluster: ClusterFound,
     pub(crate) topic_settings: BTreeMap<String, String>,
     pub(crate) backlog: Option<BacklogFound>,
+    pub(crate) cold_reads: Option<ColdReadsFound>,
     pub(crate) agents: Vec<AgentClock>,
     pub(crate) environment: Environment,
     pub(crate) window: Window,

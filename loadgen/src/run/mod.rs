@@ -3,6 +3,7 @@
 mod backlog;
 pub(crate) mod broker_stages;
 mod cluster;
+mod cold_reads;
 pub(crate) mod embedded;
 pub(crate) mod environment;
 pub(crate) mod evaluation;

@@ -135,6 +135,30 @@ fn backlog_not_reached(found: &Measurements<'_>) -> Option<String> {
     })
 }
 
+/// The reason why a run with `--cold-backlog` has no throughput of cold reads.
+fn cold_reads_missed(found: &Measurements<'_>, verification: &Verification) -> Option<String> {
+    let cold = found.cold_reads.as_ref().filter(|_| found.cut.is_none())?;
+    let why = if verification.skipped > 0 {
+        "retention deleted records of the backlog; raise retention.ms and retention.bytes"
+            .to_owned()
+    } else if cold.read_s.is_some() {
+        return None;
+    } else if cold.read_from_s.is_some() {
+        "the consumers were still reading the backlog at the end; use a longer --duration"
+            .to_owned()
+    } else if let Some(error) = &cold.error {
+        format!("the local log start offsets are unknown: {error}")
+    } else {
+        format!(
+            "only {:.1} of {:.1} MB left the brokers' disks; use a longer --duration, or lower the \
+             topic's local.retention.ms and segment.bytes",
+            cold.bytes / 1e6,
+            cold.wanted_bytes / 1e6
+        )
+    };
+    Some(format!("no cold reads were measured, because {why}"))
+}
+
 /// The ways in which a run departed from its schedule, with the cause before its consequence.
 fn schedule_missed(found: &Measurements<'_>, produced: &ProducerOutcome, met: f64) -> Vec<String> {
     let mut reasons = Vec::new();
@@ -209,6 +233,7 @@ pub(super) fn doubts(
     notes.extend(notes_on_records(args, produced, verification));
     invalid.extend(faults_not_made(found));
     invalid.extend(backlog_not_reached(found));
+    invalid.extend(cold_reads_missed(found, verification));
     notes.extend(faults_made_late(found));
     doubts_of_loss(found, &mut invalid, &mut notes);
     let missing = found.monitor.missing().chain(found.sampler.missing());

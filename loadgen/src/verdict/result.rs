@@ -74,6 +74,9 @@ pub(crate) struct RunResult {
     /// The outcome of `--backlog`, if it was set.
     #[serde(default)]
     pub(crate) backlog: Option<BacklogFound>,
+    /// The outcome of `--cold-backlog`, if it was set.
+    #[serde(default)]
+    pub(crate) cold_reads: Option<ColdReadsFound>,
     pub(crate) partitions: Vec<PartitionFound>,
     /// One sample per second.
     pub(crate) series: Vec<Sample>,
@@ -197,6 +200,23 @@ pub(crate) struct BacklogFound {
     pub(crate) caught_up_s: Option<f64>,
     /// Records consumed per second while catching up, summed over all groups.
     pub(crate) read_per_s: Option<f64>,
+}
+
+/// How fast consumers read records that had left the brokers' disks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ColdReadsFound {
+    pub(crate) wanted_bytes: f64,
+    /// Uncompressed bytes of keys and values that a group had to read from tiered storage.
+    pub(crate) bytes: f64,
+    pub(crate) records: u64,
+    /// The second of the measurement at which consumers resumed, or null if it ended first.
+    pub(crate) read_from_s: Option<f64>,
+    /// Seconds until every group had read these records, or null if the measurement ended first.
+    pub(crate) read_s: Option<f64>,
+    /// Bytes read per second in that time, summed over all groups.
+    pub(crate) bytes_per_s: Option<f64>,
+    /// Why the last request for the local log start offsets failed, if it did.
+    pub(crate) error: Option<String>,
 }
 
 /// An agent and the accuracy of its clock synchronization.

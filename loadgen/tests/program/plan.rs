@@ -87,6 +87,48 @@ fn an_earlier_plan_opens_and_shows_how_its_figures_arise() {
 }
 
 #[test]
+fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
+    let local = Plan::of_earlier("");
+    let plan = Plan::of_earlier("--local-retention 1h --price-store-gb-month 0.5");
+    for field in words("brokers partitions binding needs cost recommendation") {
+        assert_eq!(plan.json[field], local.json[field], "{field}: {}", plan.stderr);
+    }
+    assert!(local.json["tiering"].is_null() && !local.markdown.contains("Tiered"));
+    assert!(plan.number("/tiering/brokers") < plan.number("/brokers"));
+    for report in [&plan.stdout, &plan.markdown, &plan.html] {
+        assert!(report.contains("with tiering") && report.contains("PUT requests"), "{report}");
+    }
+    let amount = |needs: &Value, resource: &str| {
+        let mut needs = needs.as_array().unwrap().iter();
+        needs.find(|need| need["resource"] == resource).unwrap()["amount"].as_f64().unwrap()
+    };
+    let (before, after) = (&plan.json["needs"], &plan.json["tiering"]["needs"]);
+    let is_near = |a: f64, b: f64| (a / b - 1.0).abs() < 1e-9;
+    // The store holds one of three replicas, and uploads add one stream to three.
+    let store_gb = plan.number("/tiering/store_gb");
+    assert!(is_near(store_gb * 3.0, amount(before, "disk space")));
+    assert!(is_near(plan.number("/tiering/cost/items/2/per_month"), store_gb * 0.5));
+    assert!(is_near(amount(after, "network out") * 3.0, amount(before, "network out") * 4.0));
+    assert!(is_near(amount(after, "CPU"), amount(before, "CPU") * 1.21));
+    // Many slow partitions never fill a segment, and upload at the interval.
+    let slow = Plan::of_json(&plan.json, "--target-partitions 10000 --upload-interval 60s");
+    let slow_needs = &slow.json["tiering"]["needs"];
+    assert!(is_near(amount(slow_needs, "disk space"), amount(before, "disk space")));
+    assert!(is_near(slow.number("/tiering/cost/items/3/per_month"), 10_000.0 * 43_800.0 * 15e-6));
+    let euros =
+        "--currency EUR --price-core-hour 1 --price-disk-gb-month 1 --price-cross-zone-gb 1";
+    for (flags, named) in [
+        ("--local-retention 2d", "exceeds --retention"),
+        ("--object-size 8M", "--local-retention"),
+        ("--local-retention 1h --cold-read-share 2", "from 0 to 1"),
+        (&format!("--local-retention 1h {euros}"), "--price-million-puts"),
+    ] {
+        let refused = Plan::of_earlier(flags);
+        assert!(refused.code == 1 && refused.stderr.contains(named), "{}", refused.stderr);
+    }
+}
+
+#[test]
 fn what_if_options_are_applied_and_kept() {
     let plan = Plan::of_earlier("--record-size 10000 --groups 5 --consumers 999 --peak-factor 1.5");
     assert_eq!((plan.number("/target/read_fanout"), plan.number("/brokers")), (5.0, 58.0));

@@ -51,6 +51,7 @@ pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
         ("--num-records", run.num_records.is_some(), steady),
         ("--fault", !run.fault.is_empty(), steady),
         ("--backlog", run.backlog > 0.0, steady),
+        ("--cold-backlog", run.cold_backlog > 0.0, steady),
         ("--late-groups", run.late_groups > 0, steady),
         ("--scale-consumers", run.scale_consumers, steady),
         ("--consumers 0", run.consumer_count() == 0, "plan measures end-to-end latency"),
@@ -129,6 +130,23 @@ fn apply_what_if(args: &mut PlanArgs, measured: &Measured) {
     }
 }
 
+fn check_tiering(args: &PlanArgs) -> Result<(), String> {
+    let tiering = &args.tiering;
+    let Some(local_retention) = tiering.local_retention else { return Ok(()) };
+    if local_retention > args.retention {
+        return Err("--local-retention exceeds --retention; set a shorter one".to_owned());
+    }
+    let prices =
+        [tiering.price_store_gb_month, tiering.price_million_puts, tiering.price_million_gets];
+    if args.currency != "USD" && prices.contains(&None) {
+        return Err("--currency with --local-retention requires --price-store-gb-month, \
+                    --price-million-puts and --price-million-gets, because the assumed prices \
+                    are in USD"
+            .to_owned());
+    }
+    Ok(())
+}
+
 /// Checks the inputs that apply with and without `--from`.
 pub(super) fn check_inputs(args: &PlanArgs) -> Result<(), String> {
     let prices = [args.price_core_hour, args.price_disk_gb_month, args.price_cross_zone_gb];
@@ -137,6 +155,7 @@ pub(super) fn check_inputs(args: &PlanArgs) -> Result<(), String> {
                     --price-cross-zone-gb, because the assumed prices are in USD"
             .to_owned());
     }
+    check_tiering(args)?;
     let other = args.instances.as_ref().filter(|catalog| catalog.currency != args.currency);
     if let Some(catalog) = other.filter(|_| args.zones > 1) {
         return Err(format!(

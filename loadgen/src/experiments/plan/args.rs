@@ -140,7 +140,77 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "FILE", help_heading = "Prices")]
     pub(super) instances: Option<Catalogue>,
     #[command(flatten)]
+    pub(super) tiering: TieringArgs,
+    #[command(flatten)]
     pub(crate) run: Args,
+}
+
+/// The inputs of the comparison with tiered storage.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct TieringArgs {
+    /// Also size and price the cluster with tiered storage, where records stay on the brokers'
+    /// disks for this time, such as 1h
+    #[arg(long, value_name = "TIME", value_parser = duration_s, help_heading = "Tiered storage")]
+    pub(super) local_retention: Option<f64>,
+    /// Length of an outage of the object store that the disks must absorb
+    #[arg(long, default_value = "2h", value_name = "TIME", value_parser = duration_s)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) store_outage: f64,
+    /// The topics' segment.bytes. Brokers delete only whole segments from their disks
+    #[arg(long, default_value = "1073741824", value_name = "BYTES", value_parser = bytes)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) segment_size: f64,
+    /// Largest size of an uploaded object (weir.remote.object.bytes)
+    #[arg(long, default_value = "67108864", value_name = "BYTES", value_parser = bytes)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) object_size: f64,
+    /// Longest time between two uploads of a partition (weir.remote.upload.interval.ms)
+    #[arg(long, default_value = "1h", value_name = "TIME", value_parser = duration_s)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) upload_interval: f64,
+    /// Fraction of the consumed bytes that brokers read from the object store
+    #[arg(long, default_value_t = 0.05, value_name = "FRACTION", value_parser = fraction)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) cold_read_share: f64,
+    /// CPU time that uploads add, as a fraction of the CPU time without them. The plan does not
+    /// measure it
+    #[arg(long, default_value_t = 0.2, value_name = "FRACTION", value_parser = not_negative)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) upload_cpu: f64,
+    /// Price of one GB in the object store per month [assumed: 0.023]
+    #[arg(long, value_name = "PRICE", value_parser = not_negative)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) price_store_gb_month: Option<f64>,
+    /// Price of one million PUT requests [assumed: 5]
+    #[arg(long, value_name = "PRICE", value_parser = not_negative)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) price_million_puts: Option<f64>,
+    /// Price of one million GET requests [assumed: 0.4]
+    #[arg(long, value_name = "PRICE", value_parser = not_negative)]
+    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    pub(super) price_million_gets: Option<f64>,
+}
+
+impl TieringArgs {
+    /// The inputs as flags. There are none without `--local-retention`.
+    fn flags(&self) -> Vec<String> {
+        let inputs = [
+            ("local-retention", self.local_retention, "s"),
+            ("store-outage", Some(self.store_outage), "s"),
+            ("segment-size", Some(self.segment_size), ""),
+            ("object-size", Some(self.object_size), ""),
+            ("upload-interval", Some(self.upload_interval), "s"),
+            ("cold-read-share", Some(self.cold_read_share), ""),
+            ("upload-cpu", Some(self.upload_cpu), ""),
+            ("price-store-gb-month", self.price_store_gb_month, ""),
+            ("price-million-puts", self.price_million_puts, ""),
+            ("price-million-gets", self.price_million_gets, ""),
+        ];
+        let inputs = inputs.into_iter().filter(|_| self.local_retention.is_some());
+        inputs
+            .filter_map(|(name, value, unit)| Some(format!("--{name}={}{unit}", value?)))
+            .collect()
+    }
 }
 
 impl PlanArgs {
@@ -181,6 +251,7 @@ impl PlanArgs {
         flags.extend(
             numbers.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))),
         );
+        flags.extend(self.tiering.flags());
         flags
     }
 
@@ -213,6 +284,10 @@ fn not_negative(text: &str) -> Result<f64, String> {
 
 fn share(text: &str) -> Result<f64, String> {
     bounded(text, |value| (0.05..=1.0).contains(&value), "a fraction from 0.05 to 1")
+}
+
+fn fraction(text: &str) -> Result<f64, String> {
+    bounded(text, |value| value <= 1.0, "a fraction from 0 to 1")
 }
 
 fn months(text: &str) -> Result<f64, String> {
@@ -268,7 +343,8 @@ pub(super) mod tests {
     #[test]
     fn stored_inputs_parse_to_the_same_inputs() {
         let flags = "--target-rate 4MB..5MB..8MB --retention 365d --zones 3 --follower-fetching \
-                 --read-fanout 2.5 --price-core-hour 0 --growth -2 --consumer-parallelism 9";
+                 --read-fanout 2.5 --price-core-hour 0 --growth -2 --consumer-parallelism 9 \
+                 --local-retention 90m --price-million-puts 4";
         let stored = parsed(flags).asked();
         assert_eq!(parsed(&stored.join(" ")).asked(), stored);
     }

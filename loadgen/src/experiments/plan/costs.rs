@@ -5,7 +5,7 @@ use super::format::{figure, quantity};
 use super::instances::Instance;
 use super::sizing::{DISK_SPACE, DISK_WRITES, Planner, Sizing};
 
-const MONTH_HOURS: f64 = 730.0;
+pub(super) const MONTH_HOURS: f64 = 730.0;
 /// Assumed prices in USD, of the order of public clouds' on-demand prices. They are not a quote.
 const ASSUMED_CORE_HOUR: f64 = 0.05;
 const ASSUMED_DISK_GB_MONTH: f64 = 0.08;
@@ -26,7 +26,13 @@ pub(super) fn total(items: &[CostItem]) -> f64 {
 }
 
 /// Prices `units`, which `text` derives, at the given price or else at the assumed one.
-fn item(item: &'static str, units: f64, text: &str, given: Option<f64>, assumed: f64) -> CostItem {
+pub(super) fn item(
+    item: &'static str,
+    units: f64,
+    text: &str,
+    given: Option<f64>,
+    assumed: f64,
+) -> CostItem {
     let price = given.unwrap_or(assumed);
     let origin = if given.is_some() { "given" } else { "assumed" };
     let calculation = format!("{text} × {} ({origin} price)", figure(price));

@@ -17,6 +17,7 @@ mod production;
 mod report;
 mod runner;
 mod sizing;
+mod tiering;
 
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::thousands;
@@ -73,7 +74,7 @@ fn write_plan(
 ) -> Result<ExitStatus, Failure> {
     let knee = best_step(&measured.steps, args.objective_ms());
     let knee = knee.ok_or_else(|| measure::no_rate_meets(args, &measured.steps))?;
-    let planner = Planner { args, measured, model: &CpuModel::of(measured), knee };
+    let planner = Planner { args, measured, model: &CpuModel::of(measured), knee, tier: None };
     let sizing = planner.size(CONFIDENCE);
     if !(1.0..=BROKERS_MAX).contains(&sizing.brokers) {
         return Err(Failure::usage(format!(

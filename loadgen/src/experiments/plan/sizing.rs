@@ -12,13 +12,18 @@ use super::measured::{Measured, Step, best_step};
 /// The plan is sized for this quantile of each uncertain input.
 pub(super) const CONFIDENCE: f64 = 0.9;
 /// The resource that `plan.json` names when the replication factor sets the broker count.
-pub(super) const REPLICATION_FACTOR: &str = "copies";
+const REPLICATION_FACTOR: &str = "copies";
 pub(super) const DISK_SPACE: &str = "disk space";
 pub(super) const DISK_WRITES: &str = "disk writes";
 pub(super) const LATENCY: &str = "latency objective";
 /// Brokers keep this much recent data in memory, so that slightly lagging consumers need no disk.
 const CACHED_S: f64 = 60.0;
 const CACHE_SHARE: f64 = 0.75;
+
+/// Names a limiting resource for readers, where `plan.json` keeps an older name.
+pub(super) fn limit_label(binding: &str) -> &str {
+    if binding == REPLICATION_FACTOR { "replication factor" } else { binding }
+}
 
 /// The required amount of one resource, for all brokers together.
 #[derive(Clone, Debug, serde::Serialize)]
@@ -80,6 +85,13 @@ impl Sizing {
     }
 }
 
+/// Tiered storage, for a cluster with this number of partitions.
+#[derive(Clone, Copy)]
+pub(super) struct Tier {
+    pub(super) local_retention_s: f64,
+    pub(super) partitions: f64,
+}
+
 /// The inputs, measurements and model that every figure of a plan derives from.
 #[derive(Clone, Copy)]
 pub(super) struct Planner<'p> {
@@ -88,6 +100,8 @@ pub(super) struct Planner<'p> {
     pub(super) model: &'p CpuModel,
     /// The highest measured rate that meets the latency objective.
     pub(super) knee: &'p Step,
+    /// This is `None` for the cluster without tiered storage.
+    pub(super) tier: Option<Tier>,
 }
 
 impl Planner<'_> {
@@ -138,7 +152,32 @@ impl Planner<'_> {
     }
 
     pub(super) fn cores(&self, peak: &Load) -> f64 {
-        self.model.cores(peak) * self.cpu_margin()
+        self.model.cores(peak) * self.cpu_margin() * self.tiering_cpu_factor(peak)
+    }
+
+    /// The bytes that brokers upload and download for each byte that is produced.
+    fn store_traffic(&self, load: &Load) -> (f64, f64) {
+        self.tier.map_or((0.0, 0.0), |_| (1.0, load.fanout * self.args.tiering.cold_read_share))
+    }
+
+    fn tiering_cpu_factor(&self, load: &Load) -> f64 {
+        let (uploads, downloads) = self.store_traffic(load);
+        1.0 + self.args.tiering.upload_cpu * (uploads + downloads)
+    }
+
+    /// The time for which a record stays on disk, and its label. With tiered storage it also waits
+    /// for its segment to fill, and for the store to return from an outage.
+    fn local_s(&self, mean_mb_per_s: f64) -> Derived {
+        let (retention_s, args) = (self.args.retention, &self.args.tiering);
+        let Some(tier) = self.tier else { return (retention_s, "s".to_owned()) };
+        let segment_s = args.segment_size * tier.partitions / mean_mb_per_s / 1e6;
+        let parts = [tier.local_retention_s, args.store_outage, segment_s];
+        let [local, outage, segment] = parts.map(figure);
+        let label = format!(
+            "s ({local} of local retention + {outage} of outage + {segment} to fill a segment, \
+             and at most the retention)"
+        );
+        (parts.iter().sum::<f64>().min(retention_s), label)
     }
 
     /// Limits the load per core to what met the latency objective in the measurement.
@@ -175,24 +214,31 @@ impl Planner<'_> {
             |amount: f64, unit| product(&[(amount, unit), (args.headroom, "utilization")], 1.0);
         let network = || usable(args.node_network / 1e6, "MB/s");
         let mean = (self.load(rates.mean).mb_per_s(), "MB/s on average");
-        let stored = product(&[mean, (args.retention, "s"), replicas], 1e3);
+        let (local_s, local_label) = self.local_s(mean.0);
+        let stored = product(&[mean, (local_s, &local_label), replicas], 1e3);
         let disk = product(&[(args.node_disk / 1e9, "GB"), (args.disk_fill, "utilization")], 1.0);
         let amplification = (self.write_amplification(), "write amplification");
         let written = product(&[traffic, replicas, amplification], 1.0);
-        let readers = (peak.fanout + args.replicas - 1.0, "readers and followers");
+        let (uploads, downloads) = self.store_traffic(&peak);
+        let mut writers = (args.replicas + downloads, "replicas");
+        let mut readers = (peak.fanout + args.replicas - 1.0 + uploads, "readers and followers");
+        let mut cores = (self.cores(&peak), "the total of the CPU model".to_owned());
+        if self.tier.is_some() {
+            (writers.1, readers.1) = ("replicas and cold reads", "readers, followers and uploads");
+            cores.1 += &format!(" × {} for tiering", figure(self.tiering_cpu_factor(&peak)));
+        }
         let cached = product(&[traffic, replicas, (CACHED_S, "s of recent data")], 1e3);
         let memory =
             product(&[(args.node_memory / 1e9, "GB"), (CACHE_SHARE, "for the cache")], 1.0);
         let partitions = args.target_partitions.map_or(self.partitions_min(rates), f64::from);
         let hosted = product(&[(partitions, "partitions or more"), replicas], 1.0);
         let limit = product(&[(args.node_partitions, "replicas")], 1.0);
-        let cores = (self.cores(&peak), "the total of the CPU model".to_owned());
         let cpu = need("CPU", "cores", cores, usable(args.node_cores, "cores"));
         let mut needs = Vec::from_iter(self.knows_cpu().then_some(cpu));
         needs.extend([
             need(DISK_SPACE, "GB", stored, disk),
             need(DISK_WRITES, "MB/s", written, usable(args.node_disk_rate / 1e6, "MB/s")),
-            need("network in", "MB/s", product(&[traffic, replicas], 1.0), network()),
+            need("network in", "MB/s", product(&[traffic, writers], 1.0), network()),
             need("network out", "MB/s", product(&[traffic, readers], 1.0), network()),
             need("memory", "GB", cached, memory),
             need("partition replicas", "replicas", hosted, limit),

@@ -6,6 +6,7 @@ mod page;
 mod section;
 mod summary;
 mod tables;
+mod tiering;
 
 use super::sizing::{Planner, Sizing};
 use crate::exit::{ExitStatus, Failure};
@@ -14,6 +15,7 @@ use crate::report::output::{Output, pretty, show};
 use model::text::printable;
 use section::Section;
 use summary::Summary;
+use tiering::Comparison;
 
 /// The terminal wraps its sentences at this column.
 const TERMINAL_COLUMNS: usize = 100;
@@ -23,13 +25,18 @@ pub(super) fn write(
     sizing: Sizing,
     output: &Output,
 ) -> Result<ExitStatus, Failure> {
-    let summary = Summary::of(&planner, &sizing);
+    let (args, tiering) = (planner.args, Comparison::of(&planner));
+    let summary = Summary::of(&planner, &sizing, tiering.as_ref().map(|both| both.sentence(args)));
     let mut sections = tables::all(&planner, &sizing);
+    // The comparison follows the inputs, because it is part of the result.
+    sections.splice(1..1, tiering.iter().flat_map(|both| both.sections(args)));
     sections.extend(evidence::all(&planner, &sizing));
     sections.retain(|section| !section.rows.is_empty());
     output.write("report.html", &page::of(&planner, &sizing, &summary, &sections))?;
     output.write("report.md", &as_markdown(&summary, &sections))?;
-    output.write("plan.json", &pretty(&json::of(&planner, &sizing, &summary)))?;
+    let mut plan = json::of(&planner, &sizing, &summary);
+    plan["tiering"] = tiering.map(|both| both.json(args)).unwrap_or_default();
+    output.write("plan.json", &pretty(&plan))?;
     show(&as_text(&summary, &sections), output.dir());
     Ok(if summary.is_unreliable { ExitStatus::Invalid } else { ExitStatus::Fine })
 }

@@ -4,7 +4,7 @@ use crate::experiments::plan::args::PlanArgs;
 use crate::experiments::plan::costs::total;
 use crate::experiments::plan::format::{duration, figure, quantity};
 use crate::experiments::plan::measured::{Measured, VALIDATION_ERROR_MAX, VALIDATION_RATIO_MIN};
-use crate::experiments::plan::sizing::{CONFIDENCE, LATENCY, Planner, REPLICATION_FACTOR, Sizing};
+use crate::experiments::plan::sizing::{CONFIDENCE, LATENCY, Planner, Sizing};
 use crate::numbers::thousands;
 
 pub(super) struct Summary {
@@ -14,6 +14,8 @@ pub(super) struct Summary {
     pub(super) workload: String,
     pub(super) cost: String,
     pub(super) confidence: String,
+    /// The size and the cost with tiered storage, if `--local-retention` is set.
+    pub(super) tiering: Option<String>,
     /// What the cluster of `--cluster-brokers` carries.
     pub(super) capacity: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -23,7 +25,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn of(planner: &Planner<'_>, sizing: &Sizing) -> Self {
+    pub(super) fn of(planner: &Planner<'_>, sizing: &Sizing, tiering: Option<String>) -> Self {
         let measured = planner.measured;
         let software = match measured.calibration {
             Some(_) => "the software of the production cluster",
@@ -42,6 +44,7 @@ impl Summary {
             recommendation: recommendation(planner, sizing),
             workload: workload(planner),
             cost: cost(planner, sizing),
+            tiering,
             is_validated: validation.is_ok(),
             confidence: confidence(planner, sizing, validation),
             capacity: planner.args.cluster_brokers.map(|brokers| capacity(planner, brokers)),
@@ -52,21 +55,14 @@ impl Summary {
 
     /// The labeled sentences, most important first.
     pub(super) fn lines(&self) -> Vec<(&'static str, &String)> {
-        let mut lines = vec![
-            ("Recommendation", &self.recommendation),
-            ("Cost", &self.cost),
-            ("Confidence", &self.confidence),
-        ];
+        let mut lines = vec![("Recommendation", &self.recommendation), ("Cost", &self.cost)];
+        lines.extend(self.tiering.iter().map(|tiering| ("Tiered storage", tiering)));
+        lines.push(("Confidence", &self.confidence));
         lines.extend(self.warnings.iter().map(|warning| ("Warning", warning)));
         lines.extend(self.capacity.iter().map(|capacity| ("Capacity", capacity)));
         lines.push(("Workload", &self.workload));
         lines
     }
-}
-
-/// Names a limiting resource for readers, where `plan.json` keeps an older name.
-pub(super) fn limit_label(binding: &str) -> &str {
-    if binding == REPLICATION_FACTOR { "replication factor" } else { binding }
 }
 
 /// Explains the broker count as a sum.

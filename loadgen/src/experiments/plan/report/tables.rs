@@ -1,12 +1,12 @@
 //! The tables that derive the recommendation from the inputs.
 
 use super::section::Section;
-use super::summary::{broker_sum, limit_label, rate_text};
+use super::summary::{broker_sum, rate_text};
 use crate::experiments::plan::args::PlanArgs;
 use crate::experiments::plan::costs::total;
 use crate::experiments::plan::estimate::{Estimate, TargetRate};
 use crate::experiments::plan::format::{duration, figure, quantity};
-use crate::experiments::plan::sizing::{CONFIDENCE, Planner, Sizing};
+use crate::experiments::plan::sizing::{CONFIDENCE, Planner, Sizing, limit_label};
 use crate::numbers::thousands;
 use model::text::redacted;
 
