@@ -163,6 +163,49 @@ groups:
           summary: "Broker {{ $labels.instance }} of {{ $labels.job }} repaired corrupt data from another replica."
           runbook_url: docs/operations/alerts.md#weircorruptdata
 
+  - name: weir-tiered-storage
+    rules:
+      - alert: WeirRemoteRequestsFailing
+        expr: |
+          sum by (job, instance, operation) (rate(weir_remote_request_errors_total[5m]))
+            / sum by (job, instance, operation) (rate(weir_remote_requests_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the {{ $labels.operation }} requests from {{ $labels.instance }} to the object store fail."
+          runbook_url: docs/operations/alerts.md#weirremoterequestsfailing
+
+      # The default transaction.max.timeout.ms lets a healthy transaction stay open for 15 minutes.
+      - alert: WeirRemotePartitionsStalled
+        expr: sum by (job, reason) (weir_remote_partitions_stalled) > 0
+        for: 20m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions of {{ $labels.job }} cannot upload ({{ $value }}, reason: {{ $labels.reason }})."
+          runbook_url: docs/operations/alerts.md#weirremotepartitionsstalled
+
+      - alert: WeirRemoteUploadLag
+        expr: weir_remote_upload_lag_seconds > 900
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An upload of {{ $labels.instance }} of {{ $labels.job }} has been due for {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/alerts.md#weirremoteuploadlag
+
+      - alert: WeirRemoteObjectCorrupt
+        expr: |
+          increase(weir_remote_corrupt_objects_total[1h]) > 0
+          or
+          (weir_remote_corrupt_objects_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: critical
+        annotations:
+          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} read a corrupt object from the object store."
+          runbook_url: docs/operations/alerts.md#weirremoteobjectcorrupt
+
   - name: weir-clients
     rules:
       # Transaction markers can leave a caught-up group a few offsets behind indefinitely.

@@ -112,6 +112,12 @@ enum Verb {
         #[arg(long, value_name = "DIR", value_parser = existing_path)]
         programs: Option<PathBuf>,
     },
+    /// Run tiered storage on SeaweedFS through crashes and a restore (needs weed or micromamba)
+    Tiered {
+        /// Use the weir of this directory instead of building it
+        #[arg(long, value_name = "DIR", value_parser = existing_path)]
+        programs: Option<PathBuf>,
+    },
     /// Check the licences of shipped dependencies, and Cargo.lock against security advisories
     Audit,
     /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain
@@ -281,6 +287,7 @@ fn main() -> ExitCode {
         Verb::Alerts { only } => compat::alerts::run(&only),
         Verb::Fidelity { java } => compat::fidelity::run(java),
         Verb::Quotas { programs } => compat::quotas::run(programs.as_deref()),
+        Verb::Tiered { programs } => compat::tiered::run(programs.as_deref()),
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => simulations::attack(),

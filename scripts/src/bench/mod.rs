@@ -25,4 +25,5 @@ pub(crate) mod small_batches;
 pub(crate) mod spread;
 pub(crate) mod tansu;
 pub(crate) mod tansu_comparison;
+pub(crate) mod tiered;
 pub(crate) mod weir_cluster;

@@ -19,6 +19,7 @@ use crate::bench::shards;
 use crate::bench::sink;
 use crate::bench::small_batches;
 use crate::bench::tansu_comparison;
+use crate::bench::tiered;
 use crate::support::steps::{self, Done, top};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
@@ -62,7 +63,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu";
+                         tansu tiered";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -70,7 +71,7 @@ pub(crate) struct Options {
     /// With kafka or replicas, run only this load, such as default or tls (repeatable)
     #[arg(long, value_name = "LOAD", requires = "scenario")]
     only: Vec<String>,
-    /// With kafka, replicas or quotas, check the procedure at low rates; the figures mean nothing
+    /// With kafka, replicas, quotas or tiered, check the procedure at low rates; the figures mean nothing
     #[arg(long, requires = "scenario")]
     trial: bool,
     /// With sink, compare loadgen with this other build of it
@@ -92,8 +93,8 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
     if !["kafka", "replicas"].contains(&scenario) && !options.only.is_empty() {
         return Err("--only applies only to bench kafka and bench replicas".to_owned());
     }
-    if !["kafka", "replicas", "quotas"].contains(&scenario) && options.trial {
-        return Err("--trial applies only to bench kafka, replicas and quotas".to_owned());
+    if !["kafka", "replicas", "quotas", "tiered"].contains(&scenario) && options.trial {
+        return Err("--trial applies only to bench kafka, replicas, quotas and tiered".to_owned());
     }
     if scenario != "sink" && options.baseline.is_some() {
         return Err("--baseline applies only to bench sink".to_owned());
@@ -110,6 +111,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "many" => partition_count::run(rounds),
         "metrics" => scrape_cost::run(rounds),
         "quotas" => quotas::run(rounds, options.trial),
+        "tiered" => tiered::scenario::run(rounds, options.trial),
         "tail" => fetch_cost::run(rounds),
         "cores" => shards::run(rounds),
         "groups" => groups(rounds),

@@ -27,7 +27,7 @@ pub(crate) fn run(rounds: usize) -> Done {
 }
 
 /// Requests both pages, and returns their text.
-fn scrape(address: &str) -> Result<String, String> {
+pub(crate) fn scrape(address: &str) -> Result<String, String> {
     let mut pages = String::new();
     for path in ["/metrics", "/metrics/groups"] {
         let read = TcpStream::connect(address).and_then(|mut stream| {

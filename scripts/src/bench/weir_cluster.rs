@@ -12,33 +12,47 @@ pub(crate) struct Three {
     /// Where clients reach them, with commas.
     pub(crate) servers: String,
     pub(crate) home: PathBuf,
+    controllers: Vec<String>,
 }
 
 impl Three {
     /// Returns once all of them serve.
     pub(crate) fn start() -> Result<Self, String> {
-        let home = empty_home()?;
-        let addresses = (0..6).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
-        let (brokers, controllers) = addresses.split_at(3);
-        let node = |at: usize| {
-            let dir = home.join(at.to_string());
-            std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
-            let mut node = Command::new(program("weir"));
-            node.args([
-                "serve",
-                "--process.roles=broker,controller",
-                "--default.replication.factor=3",
-            ])
-            .arg(format!("--node.id={at}"))
-            .arg(format!("--controller.quorum.bootstrap.servers={}", controllers.join(",")))
-            .arg(format!("--listeners={},CONTROLLER://{}", brokers[at], controllers[at]))
-            .arg(format!("--log.dirs={}/data", dir.display()));
-            start(&mut node, &dir, &controllers[at])
-        };
-        let nodes = (0..3).map(node).collect::<Result<_, _>>()?;
-        let three = Self { nodes, servers: brokers.join(","), home };
+        Self::start_with(&[])
+    }
+
+    /// Starts the nodes with these additional flags.
+    pub(crate) fn start_with(flags: &[String]) -> Result<Self, String> {
+        let mut addresses = (0..6).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
+        let controllers = addresses.split_off(3);
+        let servers = addresses.join(",");
+        let mut three = Self { nodes: Vec::new(), servers, home: empty_home()?, controllers };
+        three.nodes = (0..3).map(|id| three.start_node(id, flags)).collect::<Result<_, _>>()?;
         three.until_all_serve()?;
         Ok(three)
+    }
+
+    /// Starts a node in an empty directory.
+    fn start_node(&self, id: usize, flags: &[String]) -> Result<Server, String> {
+        let dir = self.home.join(id.to_string());
+        let _ = std::fs::remove_dir_all(&dir);
+        std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
+        let broker = self.servers.split(',').nth(id).expect("the id is from 0 to 2");
+        let mut node = Command::new(program("weir"));
+        node.args(["serve", "--process.roles=broker,controller", "--default.replication.factor=3"])
+            .arg(format!("--node.id={id}"))
+            .arg(format!("--controller.quorum.bootstrap.servers={}", self.controllers.join(",")))
+            .arg(format!("--listeners={broker},CONTROLLER://{}", self.controllers[id]))
+            .arg(format!("--log.dirs={}/data", dir.display()))
+            .args(flags);
+        start(&mut node, &dir, &self.controllers[id])
+    }
+
+    /// Kills a node, and starts it again with an empty disk and these additional flags.
+    pub(crate) fn replace(&mut self, id: usize, flags: &[String]) -> Result<(), String> {
+        drop(self.nodes.remove(id));
+        self.nodes.insert(id, self.start_node(id, flags)?);
+        self.until_all_serve()
     }
 
     pub(crate) fn until_all_serve(&self) -> Result<(), String> {

@@ -23,6 +23,8 @@ pub(crate) enum Part {
     Releases,
     /// The alert rules and the dashboard, with a real Prometheus
     Alerts,
+    /// Tiered storage on a real S3 server, through crashes and a restore
+    Tiered,
     /// Instruction counts against the baseline, and criterion against the last release
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
@@ -65,6 +67,7 @@ impl Part {
             ],
             Self::Releases => vec![Xtask(&["releases"], &["git", "python3"])],
             Self::Alerts => vec![Xtask(&["alerts"], &["python3"])],
+            Self::Tiered => vec![Xtask(&["tiered"], &["python3"])],
             Self::Criterion => vec![
                 Xtask(&["bench", "--check"], &["valgrind"]),
                 Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),
@@ -72,6 +75,7 @@ impl Part {
             Self::Java => vec![
                 Xtask(&["compat", "java-groups"], JAVA),
                 Xtask(&["compat", "mixed"], JAVA),
+                Xtask(&["compat", "tiered"], JAVA),
                 Xtask(&["compat", "secure"], JAVA),
                 Xtask(&["compat", "oauth"], JAVA),
                 Xtask(&["configurations", "--kafka"], JAVA),

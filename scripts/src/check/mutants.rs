@@ -10,10 +10,19 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// The rigs, of which each is a test of `package_of` it.
-pub(crate) const RIGS: [&str; 8] =
-    ["storage", "node", "groups", "consumers", "compaction", "cluster", "replicated", "quorum"];
+pub(crate) const RIGS: [&str; 9] = [
+    "storage",
+    "node",
+    "groups",
+    "consumers",
+    "compaction",
+    "cluster",
+    "replicated",
+    "quorum",
+    "tiered",
+];
 /// Those that run whole brokers.
-const OF_BROKERS: [&str; 3] = ["cluster", "replicated", "quorum"];
+const OF_BROKERS: [&str; 4] = ["cluster", "replicated", "quorum", "tiered"];
 
 /// Whole brokers are a crate of their own: the rigs of rooms need not wait for a broker to be compiled.
 pub(crate) fn package_of(rig: &str) -> &'static str {

@@ -40,8 +40,9 @@ const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "sli
 const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
 /// from which on it also asserts how often every kind of fault occurred.
-const SEEDS: [(&str, u64); 8] = [
+const SEEDS: [(&str, u64); 9] = [
     ("quorum", 6),
+    ("tiered", 2),
     ("replicated", 8),
     ("cluster", 8),
     ("compaction", 2),

@@ -1,5 +1,6 @@
 //! Runs the multi-process cluster tests. `compat mixed` puts Weir brokers into a Kafka cluster,
 //! `compat controllers` puts both under Weir's controllers, and `compat quorum` mixes the voters.
+//! `compat tiered` moves a tiered partition from Kafka to Weir and back.
 //! `chaos` injects machine faults into three Weir nodes, each with its own network and disk.
 
 use crate::compat::franz_go;
@@ -66,6 +67,17 @@ pub(crate) fn run_quorum() -> Done {
     println!("==> controllers of Apache Kafka {} and of Weir in one quorum", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?.display().to_string();
     run_script("quorum.py", &[&program()?, &empty_home()?.display().to_string(), &libs])
+}
+
+/// Moves a tiered partition between the two. Kafka's test fixtures supply its remote storage plug-in.
+pub(crate) fn run_tiered() -> Done {
+    println!("==> a tiered partition between Apache Kafka {} and Weir", kafka::NEWEST);
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    let fixtures = ["kafka-storage", "kafka-clients"]
+        .map(|artifact| ("org.apache.kafka", artifact, kafka::NEWEST, "test-fixtures"));
+    let home = top().join("target/compat/apache-kafka-fixtures").join(kafka::NEWEST);
+    let classes = format!("{}/*:{}/*", libs.display(), kafka::fetch(&home, &fixtures)?.display());
+    run_script("tiered.py", &[&program()?, &empty_home()?.display().to_string(), &classes])
 }
 
 /// One trouble after the other.

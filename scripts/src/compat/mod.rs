@@ -19,3 +19,4 @@ pub(crate) mod secured_cluster;
 pub(crate) mod security;
 pub(crate) mod shadow;
 pub(crate) mod suites;
+pub(crate) mod tiered;

@@ -41,7 +41,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The suites, by name.
-pub(crate) const SUITES: [&str; 17] = [
+pub(crate) const SUITES: [&str; 18] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -57,6 +57,7 @@ pub(crate) const SUITES: [&str; 17] = [
     "oauth",
     "shadow",
     "mixed",
+    "tiered",
     "controllers",
     "quorum",
 ];
@@ -200,6 +201,9 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     }
     if suite == "mixed" {
         return mixed_cluster::run(mixed_cluster::KILLS);
+    }
+    if suite == "tiered" {
+        return mixed_cluster::run_tiered();
     }
     if suite == "java-groups" {
         return java_groups::run();

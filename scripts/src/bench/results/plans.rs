@@ -62,7 +62,28 @@ pub(crate) fn run(store: &Store, scenario: &str, software: Software) -> Done {
         store.keep(&folder, scenario, &text)?;
         let _ = write!(table, "\n| [{size}](../results/{folder}/report.md) | {} |", cells(&plan));
     }
+    if software == Software::Weir {
+        tiered(store, scenario)?;
+    }
     update_performance(store, scenario, &table)
+}
+
+/// Derives the comparison with tiered storage from the stored medium plan.
+fn tiered(store: &Store, scenario: &str) -> Done {
+    let folder = format!("{scenario}-tiered");
+    let derive = format!("plan --from results/{scenario}-medium/plan.json --local-retention 1h");
+    let plan = store.loadgen(&derive, &format!("results/{folder}"), "plan.json")?;
+    let text = format!(
+        "{}\n\nThe comparison is in [report.md](report.md) and [report.html](report.html). This \
+         command derives it from the [medium plan](../{scenario}-medium/README.md), whose \
+         measurements used no tiering. The commit and the machine below are those of these \
+         measurements.\n\n```sh\nloadgen {derive}\n```\n\n\
+         The CPU model, the write amplification and the latency limits are measured. All prices \
+         are assumed, and so are the CPU time of uploads, the share of cold reads and the length \
+         of a store outage.",
+        text(&plan["tiering"]["summary"])
+    );
+    store.keep(&folder, scenario, &text)
 }
 
 /// loadgen starts the Weir nodes itself. Kafka gets the JVM warm-up of `bench replicas`.

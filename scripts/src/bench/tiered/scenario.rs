@@ -1,0 +1,303 @@
+//! Measures the CPU cost of uploads, cold reads and their effect on tail readers and on memory, and
+//! the replacement of a broker. docs/internals/benchmarks.md describes the method.
+
+use super::raw_consumer::RawConsumer;
+use super::store::{LATENCY, Store};
+use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir};
+use crate::bench::scrape_cost::scrape;
+use crate::bench::spread::{Spread, figure};
+use crate::bench::weir_cluster::Three;
+use crate::support::steps::{Done, free_address};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+const MIB: u64 = 1 << 20;
+const RECORD_BYTES: f64 = 1024.0;
+const TIERED: &str = "--topic-config remote.storage.enable=true";
+const BULK: &str = "--batch-size 262144 --linger-ms 10 --warmup 0s";
+const FREQUENT_CHECKS: [&str; 2] =
+    ["--remote.log.manager.task.interval.ms=500", "--log.retention.check.interval.ms=500"];
+const COLD_TOPIC: &str = "cold";
+const ROUNDS_MAX: usize = 3;
+
+/// The sizes of the measurements.
+struct Plan {
+    records_per_s: u32,
+    /// The length of each load.
+    run_s: u32,
+    /// The run of the cold consumer continues for this many times `run_s` after its load.
+    cold_periods: u32,
+    segment_bytes: u64,
+    cache_bytes: u64,
+    tail_records_per_s: u32,
+    cold_readers: usize,
+}
+
+const FULL: Plan = Plan {
+    records_per_s: 100_000,
+    run_s: 6,
+    cold_periods: 3,
+    segment_bytes: 64 * MIB,
+    cache_bytes: 256 * MIB,
+    tail_records_per_s: 5000,
+    cold_readers: 1000,
+};
+const TRIAL: Plan = Plan {
+    records_per_s: 3000,
+    run_s: 4,
+    cold_periods: 9,
+    segment_bytes: 2 * MIB,
+    cache_bytes: 8 * MIB,
+    tail_records_per_s: 500,
+    cold_readers: 50,
+};
+
+/// A standalone broker that uses the store.
+struct Broker<'b> {
+    address: &'b str,
+    pid: u32,
+    home: &'b Path,
+    metrics: String,
+}
+
+impl Broker<'_> {
+    fn load(&self, flags: &str) -> Result<String, String> {
+        let output = self.home.join("result");
+        let _ = std::fs::remove_dir_all(&output);
+        loadgen_result(flags, self.address, self.pid, &output)
+    }
+}
+
+fn with_broker(store: &Store, more: &[&str], body: impl FnOnce(&Broker<'_>) -> Done) -> Done {
+    let (metrics, own) = (free_address()?, store.flags());
+    let mut flags = vec!["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms=0"];
+    flags.extend(own.iter().map(String::as_str).chain(FREQUENT_CHECKS).chain(more.iter().copied()));
+    let done = with_weir(&flags, |address, pid, home| {
+        body(&Broker { address, pid, home, metrics: metrics.clone() })
+    });
+    store.clear();
+    done
+}
+
+/// The sum of the series that start with `name`.
+fn metric(address: &str, name: &str) -> Result<f64, String> {
+    let page = scrape(address)?;
+    let series = page.lines().filter(|line| line.starts_with(name));
+    let values = series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+    values.reduce(|a, b| a + b).ok_or_else(|| format!("the broker does not export {name}"))
+}
+
+fn until(what: &str, mut condition: impl FnMut() -> bool) -> Done {
+    let started = Instant::now();
+    while !condition() {
+        if started.elapsed() > Duration::from_secs(60) {
+            return Err(format!("timed out waiting until {what}"));
+        }
+        sleep(Duration::from_millis(50));
+    }
+    Ok(())
+}
+
+fn stored_bytes(store: &Store) -> f64 {
+    store.data_objects().iter().map(|(_, bytes)| *bytes as f64).sum()
+}
+
+fn produced_bytes(result: &str) -> Result<f64, String> {
+    Ok(number(result, "/throughput/acknowledged_records")? * RECORD_BYTES)
+}
+
+pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
+    let (plan, rounds) = if is_trial { (&TRIAL, 1) } else { (&FULL, rounds.clamp(1, ROUNDS_MAX)) };
+    let store = Store::start()?;
+    println!("the store adds {} ms to every request", LATENCY.as_millis());
+    upload_cost(plan, &store, rounds)?;
+    with_broker(&store, &[&format!("--weir.remote.cache.bytes={}", plan.cache_bytes)], |broker| {
+        let cold_end = cold_consumer(plan, &store, broker)?;
+        tail_readers(plan, broker, cold_end, rounds)?;
+        many_cold_readers(plan, broker, cold_end)
+    })?;
+    replaced_broker(plan, &store)
+}
+
+/// The CPU time of a tiered run counts until its last record is in the store.
+fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
+    let (rate, run_s) = (plan.records_per_s, plan.run_s);
+    let load = format!("--rate {rate} --partitions 4 --duration {run_s}s {BULK} --keep-topic");
+    println!("broker CPU seconds per GB, without and with uploads; {load}");
+    let mut costs = [Vec::new(), Vec::new()];
+    for round in 0..rounds {
+        for is_tiered in [round % 2 == 1, round % 2 == 0] {
+            with_broker(store, &["--weir.remote.upload.interval.ms=3000"], |broker| {
+                let before = cpu_s(broker.pid)?;
+                let topic = if is_tiered { TIERED } else { "" };
+                let bytes = produced_bytes(&broker.load(&format!("{load} {topic}"))?)?;
+                until("all records are uploaded", || !is_tiered || stored_bytes(store) >= bytes)?;
+                costs[usize::from(is_tiered)].push((cpu_s(broker.pid)? - before) / (bytes / 1e9));
+                Ok(())
+            })?;
+        }
+        println!("  round {}: {:.3}, {:.3}", round + 1, costs[0][round], costs[1][round]);
+    }
+    let [without, with] = costs.map(|costs| Spread::of(&costs));
+    let ratio = with.median / without.median;
+    println!("median: {without}, {with}, ratio {ratio:.2} (target: at most 1.20)");
+    Ok(())
+}
+
+/// Fills the cold topic and reads it. Returns an offset below which no record is on disk.
+fn cold_consumer(plan: &Plan, store: &Store, broker: &Broker<'_>) -> Result<i64, String> {
+    // The load falls to a trickle before the backlog has left the disk.
+    let backlog = 0.8 * f64::from(plan.records_per_s * plan.run_s) * RECORD_BYTES;
+    let result = broker.load(&format!(
+        "--topic {COLD_TOPIC} --keep-topic --rate-profile steps:{}{} --duration {}s {BULK} \
+         --cold-backlog {backlog} --producers 1 {TIERED} --topic-config local.retention.ms=3000 \
+         --topic-config segment.bytes={}",
+        plan.records_per_s,
+        ",20".repeat(plan.cold_periods as usize),
+        (1 + plan.cold_periods) * plan.run_s,
+        plan.segment_bytes
+    ))?;
+    let cold = number(&result, "/cold_reads/bytes_per_s").map_err(|_| {
+        let result: serde_json::Value = serde_json::from_str(&result).unwrap_or_default();
+        format!("loadgen measured no cold reads: {}", result["cold_reads"])
+    })?;
+    for kind in ["lost", "duplicated", "out_of_order", "damaged"] {
+        if number(&result, &format!("/verification/{kind}"))? > 0.0 {
+            return Err(format!("the cold consumer's verification failed: {kind}"));
+        }
+    }
+    let megabytes = figure(number(&result, "/cold_reads/bytes")? / 1e6);
+    println!("one cold consumer read {megabytes} MB at {} MB/s", figure(cold / 1e6));
+    for (connections, target) in [(4, " (target: at least 0.70)"), (10, "")] {
+        let parallel = store.download(connections, 8 * MIB as usize)?;
+        println!(
+            "  {connections} parallel GETs of 8 MiB: {} MB/s, ratio {:.2}{target}",
+            figure(parallel / 1e6),
+            cold / parallel
+        );
+    }
+    Ok(number(&result, "/cold_reads/records")? as i64)
+}
+
+/// Runs `body` while consumers, spread evenly over the offsets below `end`, read those offsets
+/// repeatedly. Also returns the bytes that each consumer read.
+fn beside_cold_readers<T>(
+    broker: &Broker<'_>,
+    (readers, end): (usize, i64),
+    body: impl FnOnce() -> Result<T, String>,
+) -> Result<(T, Vec<usize>), String> {
+    let is_over = AtomicBool::new(false);
+    let read = |number: usize| -> std::io::Result<usize> {
+        let first = end * number as i64 / readers as i64;
+        let (mut consumer, mut bytes) =
+            (RawConsumer::connect(broker.address, COLD_TOPIC, first)?, 0);
+        while !is_over.load(Relaxed) {
+            bytes += consumer.fetch()?;
+            consumer.offset %= end;
+        }
+        Ok(bytes)
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            (0..readers).map(|number| scope.spawn(move || read(number))).collect();
+        let found = body();
+        is_over.store(true, Relaxed);
+        let bytes = threads.into_iter().map(|thread| thread.join().expect("no reader panics"));
+        let bytes = bytes.collect::<Result<_, _>>();
+        Ok((found?, bytes.map_err(|error| format!("a cold reader failed: {error}"))?))
+    })
+}
+
+fn tail_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64, rounds: usize) -> Done {
+    let (rate, run_s) = (plan.tail_records_per_s, plan.run_s - 1);
+    let load = format!("--rate {rate} --partitions 4 --warmup 1s --duration {run_s}s");
+    println!("end-to-end p99 (ms) of tail readers, alone and beside a cold consumer; {load}");
+    let downloaded = || metric(&broker.metrics, "weir_remote_bytes_total{operation=\"get\"");
+    let mut p99 = [Vec::new(), Vec::new()];
+    for round in 0..rounds {
+        let mut cold_per_s = 0.0;
+        for readers in [round % 2, 1 - round % 2] {
+            let (before, started) = (downloaded()?, Instant::now());
+            let (result, _) =
+                beside_cold_readers(broker, (readers, cold_end), || broker.load(&load))?;
+            p99[readers].push(number(&result, "/latency/end_to_end/p99_ms")?);
+            if readers > 0 {
+                cold_per_s = (downloaded()? - before) / started.elapsed().as_secs_f64();
+            }
+        }
+        let (alone, beside, cold) = (p99[0][round], p99[1][round], figure(cold_per_s / 1e6));
+        println!("  round {}: {alone:.2}, {beside:.2} at {cold} MB/s from the store", round + 1);
+    }
+    let [alone, beside] = p99.map(|p99| Spread::of(&p99));
+    let ratio = beside.median / alone.median;
+    println!("median: {alone}, {beside}, ratio {ratio:.2} (target: at most 1.50)");
+    Ok(())
+}
+
+fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {
+    let resident = || proc_field(broker.pid, "status", "VmRSS:").map(|kib| kib * 1024.0);
+    let cached = || metric(&broker.metrics, "weir_remote_cache_bytes");
+    let (resident_before, cached_before) = (resident()?, cached()?);
+    let sample = || {
+        let (started, mut peaks) = (Instant::now(), [0.0f64; 2]);
+        while started.elapsed().as_secs() < u64::from(2 * plan.run_s) {
+            peaks = [peaks[0].max(cached()?), peaks[1].max(resident()?)];
+            sleep(Duration::from_millis(100));
+        }
+        Ok(peaks)
+    };
+    let ([cache_peak, resident_peak], bytes) =
+        beside_cold_readers(broker, (plan.cold_readers, cold_end), sample)?;
+    let mib = |bytes: f64| figure(bytes / MIB as f64);
+    println!(
+        "{} cold readers read {} MiB in {} s, and {} of them read nothing\n  cache: {} MiB before, \
+         at most {} MiB (target: at most {} MiB)\n  resident memory: {} MiB before, at most {} MiB",
+        plan.cold_readers,
+        mib(bytes.iter().sum::<usize>() as f64),
+        2 * plan.run_s,
+        bytes.iter().filter(|bytes| **bytes == 0).count(),
+        mib(cached_before),
+        mib(cache_peak),
+        plan.cache_bytes / MIB,
+        mib(resident_before),
+        mib(resident_peak)
+    );
+    Ok(())
+}
+
+/// The new broker never checks retention, so the size of its replica is all that it copied.
+fn replaced_broker(plan: &Plan, store: &Store) -> Done {
+    let mut flags = store.flags();
+    let mut rare_checks = flags.clone();
+    flags.extend(FREQUENT_CHECKS.map(str::to_owned));
+    rare_checks.extend(FREQUENT_CHECKS.map(|flag| flag.replace("=500", "=3600000")));
+    let metrics = free_address()?;
+    rare_checks.push(format!("--weir.metrics.listen={metrics}"));
+    let mut three = Three::start_with(&flags)?;
+    let (segment, retention) = (plan.segment_bytes / 4, plan.segment_bytes);
+    let load = format!(
+        "--topic history --keep-topic --rate {} --duration {}s {BULK} --consumers 0 {TIERED} \
+         --topic-config segment.bytes={segment} --topic-config local.retention.bytes={retention}",
+        plan.records_per_s / 2,
+        2 * plan.run_s
+    );
+    let history = produced_bytes(&three.load("history", &load)?)?;
+    until("the closed segments are uploaded", || stored_bytes(store) >= history - segment as f64)?;
+    three.replace(2, &rare_checks)?;
+    let size = || metric(&metrics, "weir_partition_bytes{topic=\"history\"");
+    until("the new replica is in the ISR", || {
+        let lagging = three.weir("cluster partitions --under-replicated --format json");
+        lagging.is_ok_and(|json| json.trim() == "[]") && size().is_ok()
+    })?;
+    let [copied, history, retention] =
+        [size()?, history, retention as f64].map(|bytes| figure(bytes / MIB as f64));
+    println!(
+        "a replaced broker copied {copied} MiB of a history of {history} MiB (target: at most the \
+         local retention, {retention} MiB)"
+    );
+    let home = three.home.clone();
+    drop(three);
+    std::fs::remove_dir_all(home).map_err(|error| error.to_string())
+}

@@ -1,0 +1,47 @@
+//! `cargo xtask tiered`: three brokers and real clients on a real S3 server, through crashes and a
+//! restore (`engine/weir/tests/operations/tiered_storage.py`).
+
+use crate::support::install;
+use crate::support::python::install_python;
+use crate::support::steps::{self, Done, top, works};
+use std::path::{Path, PathBuf};
+
+const SCRIPT: &str = "engine/weir/tests/operations/tiered_storage.py";
+/// Conditional writes were not atomic in SeaweedFS 4.16.
+const PACKAGE: &str = "seaweedfs>=4.18";
+
+/// Runs the test with the weir in `programs`, or else with a debug build.
+pub(crate) fn run(programs: Option<&Path>) -> Done {
+    let tools = seaweedfs()
+        .and_then(|weed| Ok((weed, install_python("python-operations", &["confluent-kafka"])?)));
+    let (weed, python) = match tools {
+        Ok(tools) => tools,
+        Err(why) => {
+            println!("    skipped: tiered storage on SeaweedFS: {why}");
+            return Ok(());
+        }
+    };
+    if programs.is_none() {
+        steps::build_programs(&["weir"])?;
+    }
+    let weir = programs.map_or_else(|| top().join("target/debug"), Path::to_owned).join("weir");
+    steps::run_with_env(&python, &["-B", SCRIPT], &[("WEIR", &weir), ("WEED", &weed)])
+}
+
+/// Finds SeaweedFS on the `PATH`, or installs it from conda-forge.
+fn seaweedfs() -> Result<PathBuf, String> {
+    if let Ok(path) = steps::output("sh", &["-c", "command -v weed"]) {
+        return Ok(path.into());
+    }
+    let home = top().join("target/compat/seaweedfs");
+    let prefix = home.join("env").display().to_string();
+    install::once(&home, || {
+        if !works("micromamba", &["--version"]) {
+            return Err("put SeaweedFS's weed or micromamba on the PATH".to_owned());
+        }
+        let channel = ["--override-channels", "--channel", "conda-forge"];
+        let create = ["create", "--yes", "--quiet", "--prefix", &prefix, PACKAGE];
+        steps::run("micromamba", &[&create[..], &channel].concat())
+    })?;
+    Ok(home.join("env/bin/weed"))
+}
