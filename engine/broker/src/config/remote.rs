@@ -82,7 +82,9 @@ impl Values {
                 }
             }
         }
-        tiering_settings::check_defaults(&self.set)?;
+        if store.is_some() || self.set.get(SYSTEM_ENABLE).is_some_and(|value| value == "true") {
+            tiering_settings::check_defaults(&self.set)?;
+        }
         Ok(store)
     }
 }
@@ -94,6 +96,7 @@ mod tests {
     use crate::config::settings::Setting;
 
     const URL: &str = "weir.remote.storage.url=file:///bucket";
+    const PLUG_IN: &str = "remote.log.storage.manager.class.name=io.aiven.Manager";
     const CONTROLLER: &str = "process.roles=controller listeners=CONTROLLER://127.0.0.1:9093";
 
     fn config(text: &str) -> Result<Config, String> {
@@ -118,13 +121,15 @@ mod tests {
         for (text, expected) in [
             (format!("{SYSTEM_ENABLE}=true"), STORE_URL),
             (format!("{URL} {SYSTEM_ENABLE}=false"), "remove one of them"),
-            ("remote.log.storage.manager.class.name=io.aiven.Manager".to_owned(), STORE_URL),
+            (format!("{SYSTEM_ENABLE}=true {PLUG_IN}"), STORE_URL),
             (format!("{URL} log.local.retention.ms=9 log.retention.ms=8"), "log.retention.ms=8"),
             ("weir.remote.storage.url=ftp://host/dir".to_owned(), STORE_URL),
         ] {
             let error = config(&text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");
         }
+        // Earlier releases started with these, because tiered storage is off.
+        assert!(config(&format!("{PLUG_IN} log.local.retention.ms=9 log.retention.ms=8")).is_ok());
         let warnings = config("weir.remote.uploads.max=2").unwrap().warnings;
         assert!(warnings[0].contains("has no effect without"), "{warnings:?}");
     }

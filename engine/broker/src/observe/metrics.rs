@@ -268,7 +268,11 @@ pub const METRICS: &[Metric] = &[
         "operation",
         "Requests to the object store. Only a broker with a store has the weir_remote metrics.",
     ),
-    counter("weir_remote_request_errors_total", "operation", "Failed requests to the object store."),
+    counter(
+        "weir_remote_request_errors_total",
+        "operation",
+        "Failed requests to the object store.",
+    ),
     counter("weir_remote_bytes_total", "operation", "Bytes sent to or received from the store."),
     gauge(
         "weir_remote_upload_lag_bytes",

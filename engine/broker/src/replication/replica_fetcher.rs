@@ -607,21 +607,20 @@ impl ReplicaFetcher {
         let source = Rc::clone(&self.view.source.borrow());
         let is_replica = self.manner == Manner::Replica && !self.lane.is_consumer();
         let (limits, partition_max_bytes) = self.limits();
-        let parts =
-            changes.asked.iter().map(Rc::as_ref).map(|Asked { topic, from, at, log_start, .. }| {
-                FetchPartition {
-                    topic: match version >= BY_ID {
-                        true => TopicRef::Id(at.id.topic_id),
-                        false => TopicRef::Name(topic),
-                    },
-                    partition: at.id.partition.0,
-                    current_leader_epoch: at.leader_epoch,
-                    fetch_offset: from.0,
-                    last_fetched_epoch: at.latest_epoch.filter(|_| self.manner == Manner::Replica),
-                    log_start_offset: if is_replica { log_start.0 } else { -1 },
-                    partition_max_bytes,
-                }
-            });
+        let parts = changes.asked.iter().map(Rc::as_ref).map(
+            |Asked { topic, from, at, log_start, .. }| FetchPartition {
+                topic: match version >= BY_ID {
+                    true => TopicRef::Id(at.id.topic_id),
+                    false => TopicRef::Name(topic),
+                },
+                partition: at.id.partition.0,
+                current_leader_epoch: at.leader_epoch,
+                fetch_offset: from.0,
+                last_fetched_epoch: at.latest_epoch.filter(|_| self.manner == Manner::Replica),
+                log_start_offset: if is_replica { log_start.0 } else { -1 },
+                partition_max_bytes,
+            },
+        );
         let mut out = Vec::new();
         self.connection.begin(&mut out, ApiKey::Fetch, version);
         let node = &self.shard.node;

@@ -1,7 +1,7 @@
 //! Starts a node from its configuration, runs its shards and shuts them down.
 
-use crate::archive::access::RemoteNode;
 use crate::api::mail;
+use crate::archive::access::RemoteNode;
 use crate::cluster::member::Member;
 use crate::cluster::overridden;
 use crate::config::Config;

@@ -94,8 +94,7 @@ async fn serve(
     part: Part,
     came: Nanos,
 ) -> Option<Outcome> {
-    let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
-    let wait_ms = fetch.max_wait_ms.clamp(0, wait_max_ms) as u64;
+    let wait_ms = wait_ms(request, fetch);
     let deadline = came + Duration::from_millis(wait_ms);
     let consumer = request.peer.filter(|_| may_linger(fetch));
     let has_lingered = linger(shard, consumer, came, deadline).await;
@@ -153,12 +152,22 @@ async fn serve(
     }
     let head = FetchHead { error: ErrorCode::None, session_id: 0, told: None };
     let outcome = respond(shard, request, fetch, head, Some(part), &mut share);
+    record_times(shard, moved, woken_at);
+    shard.give_back_shares([share]);
+    Some(outcome)
+}
+
+fn wait_ms(request: &Request, fetch: &FetchRequest<'_>) -> u64 {
+    let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
+    fetch.max_wait_ms.clamp(0, wait_max_ms) as u64
+}
+
+/// Records the time since the high watermark `moved`, and since the fetch last woke up.
+fn record_times(shard: &Shard, moved: Option<Nanos>, woken_at: Nanos) {
     if let Some(moved) = moved {
         shard.stages().ended(Stage::FetchWakeUp, moved);
     }
     shard.node.apis.on_completed(shard.id(), ApiKey::Fetch, woken_at);
-    shard.give_back_shares([share]);
-    Some(outcome)
 }
 
 fn response_bytes_max(
