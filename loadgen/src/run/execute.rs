@@ -129,6 +129,9 @@ impl Ready {
         let payloads =
             Payloads::new(&args.payload, args.compressibility, seed, args.value_bytes_max())
                 .map_err(Failure::usage)?;
+        // Generating payloads blocks the thread. The other loads of a mix must do that before this
+        // one connects, or their time would count against its timeout.
+        timer::sleep(Duration::from_millis(1)).await;
         let (mut connection, servers) = bootstrap(target.servers(), &args.client()).await?;
         let views = topics_of(&mut connection, args, run, made).await?;
         cold_reads::require_tiered(&mut connection, args, &views).await?;
