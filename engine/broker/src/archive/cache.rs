@@ -1,7 +1,7 @@
 //! A shard's cache of downloaded chunks, within one memory limit for all shards.
 //!
-//! Under pressure, reading ahead stops first, and then downloads queue. A chunk that no reader has seen
-//! yet is not evicted, so every download lets a reader advance.
+//! Under pressure, reading ahead stops first, and then downloads queue. A chunk that a reader has
+//! requested is not evicted before it is read, so every download lets a reader advance.
 
 use model::{Offset, TopicPartition};
 use partition::Aborted;
@@ -132,7 +132,9 @@ impl CachedChunk {
     }
 
     fn may_give_way(&self, least: Progress, now: Nanos) -> bool {
-        self.progress.get() >= least || now >= self.used_at.get() + UNREAD_GRACE
+        // A reader that waits for memory goes before a chunk that was only read ahead.
+        let is_speculative = self.window > 1 && least == Progress::Started;
+        self.progress.get() >= least || is_speculative || now >= self.used_at.get() + UNREAD_GRACE
     }
 }
 
