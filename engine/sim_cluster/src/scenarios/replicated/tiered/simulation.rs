@@ -76,7 +76,7 @@ fn shape(random: &mut Random) -> Shape {
         ("log.cleaner.dedupe.buffer.size", "4096".to_owned()),
         ("log.cleaner.min.cleanable.ratio", "0.1".to_owned()),
         ("weir.remote.object.bytes", any(&[1024, 1024, 4096]).to_string()),
-        // In a small cache, chunks that were read ahead and abandoned delay the final reads.
+        // The scripted scenarios cover a small cache, which would slow the final reads down.
         ("weir.remote.cache.bytes", "67108864".to_owned()),
         ("weir.remote.uploads.max", any(&[1, 4]).to_string()),
         ("weir.remote.upload.interval.ms", any(&[100, 400]).to_string()),
