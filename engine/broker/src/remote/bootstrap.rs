@@ -14,13 +14,16 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use tiering::{Head, Writer};
 
-/// Discards a replica that has records. Its empty successor gets the next round of maintenance.
+/// Discards a replica that has records, unless it grows beyond `log_end_max` meanwhile. Its empty
+/// successor gets the next round of maintenance.
 async fn discard(
     shard: &Rc<Shard>,
     hosted: &HostedPartition,
     epoch: LeaderEpoch,
+    log_end_max: Offset,
 ) -> Result<(), Failure> {
-    resync::renew(shard, hosted.id, Some(epoch)).await.map_err(Failure::Local)?;
+    let precondition = resync::Precondition { epoch: Some(epoch), log_end_max };
+    resync::renew(shard, hosted.id, Some(precondition)).await.map_err(Failure::Local)?;
     shard.membership.changed.notify();
     Ok(())
 }
@@ -59,12 +62,12 @@ pub(super) async fn follow(
     let head = archive.head(hosted.id).await?.head;
     let is_usable = !head.is_closed && head.last_epoch() <= Some(epoch);
     let Some(last) = head.entries.last().filter(|_| is_usable) else { return Ok(()) };
-    let end = hosted.log.log_end();
-    if end > Offset::ZERO && end >= head.local_start.min(head.end) {
+    let (end, local_start) = (hosted.log.log_end(), head.local_start.min(head.end));
+    if end > Offset::ZERO && end >= local_start {
         return Ok(());
     }
     let producers = archive.producers(hosted.id, last).await?;
-    if !shard.is_spare_replica(hosted.id, epoch) {
+    if hosted.is_closing() || !shard.is_spare_replica(hosted.id, epoch) {
         return Ok(());
     }
     match hosted.log.log_end() {
@@ -72,7 +75,7 @@ pub(super) async fn follow(
             shard.remote.bootstrapped.borrow_mut().insert(hosted.id, epoch);
             install(shard, hosted, &head, &producers, None).await
         }
-        end if end < head.local_start.min(head.end) => discard(shard, hosted, epoch).await,
+        end if end < local_start => discard(shard, hosted, epoch, Offset(local_start.0 - 1)).await,
         _ => Ok(()),
     }
 }
@@ -118,5 +121,5 @@ pub(super) async fn reconcile(
         log_end_offset = hosted.log.log_end(),
         offset = head.end
     );
-    discard(shard, hosted, epoch).await
+    discard(shard, hosted, epoch, hosted.log.log_end()).await
 }

@@ -380,7 +380,9 @@ impl ReplicaFetcher {
                     log_start_offset = start,
                     log_end_offset = end
                 );
-                let renewed = resync::renew(&self.shard, one.id, one.leader_epoch).await;
+                let precondition =
+                    resync::Precondition { epoch: one.leader_epoch, log_end_max: end };
+                let renewed = resync::renew(&self.shard, one.id, Some(precondition)).await;
                 renewed.map_err(|why| format!("the replica cannot be recreated: {why}"))
             }
             Mend::Rest => Ok(()),

@@ -7,7 +7,7 @@ use crate::observe::logging::{error, partition_name, warning};
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
-use model::{BrokerId, LeaderEpoch, TopicPartition};
+use model::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use runtime::{clock, timer};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,10 +37,10 @@ pub(crate) async fn look_for_ever(shard: Rc<Shard>) {
                     renew_if_spared(&shard, id, "the log could not be opened").await;
                 }
             }
-            for id in shard.membership.given_up.take() {
-                if shard.replica(id).is_none() {
-                    try_to_renew(&shard, id).await;
-                }
+            shard.membership.given_up.borrow_mut().retain(|id| shard.replica(*id).is_none());
+            let given_up = shard.membership.given_up.borrow().clone();
+            for id in given_up {
+                try_to_renew(&shard, id).await;
             }
         }
         let is_new = || (!Arc::ptr_eq(&image, &shard.image())).then_some(());
@@ -100,15 +100,32 @@ fn leader_with_all(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> 
     (is_there && placed.leader != me && !placed.in_sync.contains(&me)).then_some(placed.leader)
 }
 
-/// Gives up what this node has of one of the shard's partitions, and begins it anew, empty. `wanted_in`: not once another
-/// epoch has begun, whose leader may count on it.
+/// The state that justified discarding a replica. `renew` may wait, and checks it again afterwards.
+#[derive(Clone, Copy)]
+pub(crate) struct Precondition {
+    /// The leader of a later epoch may count on the replica.
+    pub(crate) epoch: Option<LeaderEpoch>,
+    /// A replica that has grown beyond this log end offset may be about to join the ISR.
+    pub(crate) log_end_max: Offset,
+}
+
+impl Precondition {
+    fn holds(self, shard: &Shard, id: TopicPartition) -> bool {
+        let image = shard.image();
+        let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
+        placed.zip(self.epoch).is_none_or(|(now, then)| now.leader_epoch == then)
+            && shard.replica(id).is_none_or(|hosted| hosted.log.log_end() <= self.log_end_max)
+    }
+}
+
+/// Replaces one of the shard's replicas with an empty one, unless the precondition no longer holds.
 ///
 /// # Errors
 /// The disk's.
 pub(crate) async fn renew(
     shard: &Rc<Shard>,
     id: TopicPartition,
-    wanted_in: Option<LeaderEpoch>,
+    precondition: Option<Precondition>,
 ) -> Result<(), String> {
     let owner = shard.id();
     let body = move |first: Rc<Shard>| async move {
@@ -117,11 +134,8 @@ pub(crate) async fn renew(
         turn.come().await;
         let said = |error: StorageError| error.to_string();
         let dropped = first.call(owner, move |shard| async move {
-            let image = shard.image();
-            let placed =
-                image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
-            let is_over = placed.zip(wanted_in).is_some_and(|(now, then)| now.leader_epoch != then);
-            if is_over { Ok(false) } else { shard.drop_replica(id).await }
+            let holds = precondition.is_none_or(|precondition| precondition.holds(&shard, id));
+            if holds { shard.drop_replica(id).await } else { Ok(false) }
         });
         if !dropped.await.map_err(said)? {
             return Ok(());

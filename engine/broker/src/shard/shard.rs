@@ -655,7 +655,7 @@ impl Shard {
         result
     }
 
-    /// Gives up all that there is of a replica; `make_replica` follows. False: it is none any more, and all stays as it is.
+    /// Removes a replica; `make_replica` follows. Returns false if the replica must stay as it is.
     ///
     /// # Errors
     /// The disk's.
@@ -665,8 +665,11 @@ impl Shard {
     ) -> Result<bool, StorageError> {
         let is_here = self.image().by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, id));
         let leads = self.replica(id).is_some_and(|hosted| hosted.role() == Role::Leads);
-        if !is_here || leads {
-            // Its topic went, it moved away, or it has come to lead since somebody wanted that.
+        let was_removed = self.membership.given_up.borrow_mut().remove(&id);
+        // Otherwise another task has its open log, and is about to serve it again.
+        let is_at_rest =
+            was_removed || self.replica(id).is_some() || self.logs.refusal(id).is_some();
+        if !is_here || leads || !is_at_rest {
             return Ok(false);
         }
         let hosted = self.change_hosted().remove(&id);

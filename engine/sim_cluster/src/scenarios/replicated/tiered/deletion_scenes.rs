@@ -8,14 +8,6 @@ use wire::messages::{
 };
 
 impl Stage {
-    fn delete_below(&mut self, offset: i64) {
-        self.run.visit(async move |mut leaders| {
-            while leaders.start_of(TOPIC, 0).await < offset {
-                leaders.delete_records(TOPIC, offset).await;
-            }
-        });
-    }
-
     fn data_keys(&self) -> Vec<String> {
         self.store.keys().into_iter().filter(|key| key.ends_with(".data")).collect()
     }

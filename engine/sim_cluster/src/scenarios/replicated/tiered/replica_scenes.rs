@@ -84,6 +84,33 @@ fn a_follower_that_is_behind_the_leaders_local_log_skips_to_the_bucket() {
     stage.check_records(0);
 }
 
+/// Both the fetcher and the maintenance task want to discard such a replica, at varying moments.
+#[test]
+fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
+    let mut stage = Stage::replicated();
+    for round in 0..12 {
+        stage.set("local.retention.bytes", "1");
+        stage.write(1);
+        stage.kill(3);
+        stage.write_and_upload(8);
+        stage.until_evicted(1);
+        stage.write_and_upload(1);
+        let end = stage.head().end.0;
+        stage.delete_below(end - 7);
+        stage.set("local.retention.bytes", "-1");
+        stage.run.members[2].disk.set_slowness(1 + round % 4 * 10);
+        let delay = Duration::from_millis(u64::from(round / 4));
+        stage.set_faults(move |_| Some(Fault::Delay(delay)));
+        stage.rejoin(3);
+        stage.heal_store();
+        assert_eq!(stage.local_start(3), end, "round {round}");
+        assert_eq!(stage.metric(3, "weir_remote_bootstraps_total"), 1.0);
+    }
+    stage.elect(3);
+    let start = stage.head().end.0 - 7;
+    stage.check_records(start);
+}
+
 #[test]
 fn an_unclean_leader_behind_the_head_adopts_the_bucket() {
     let mut stage = Stage::replicated();

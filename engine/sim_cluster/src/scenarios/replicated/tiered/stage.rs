@@ -217,6 +217,15 @@ impl Stage {
         self.until_uploaded();
     }
 
+    /// Sends DeleteRecords until the log starts at this offset.
+    pub(super) fn delete_below(&mut self, offset: i64) {
+        self.run.visit(async move |mut leaders| {
+            while leaders.start_of(TOPIC, 0).await < offset {
+                leaders.delete_records(TOPIC, offset).await;
+            }
+        });
+    }
+
     /// The log start offset and the high watermark, according to the leader.
     pub(super) fn offsets(&mut self) -> (i64, i64) {
         self.run.visit(async |mut leaders| {
