@@ -84,7 +84,7 @@ pub(super) async fn purge_periodically(shard: Rc<Shard>) {
         if let Err(failure) = result {
             warning_of!(
                 None,
-                "Failed to remove the objects of a deleted topic; retrying.",
+                "Failed to find or remove the objects of deleted topics; retrying.",
                 error = failure
             );
         }
