@@ -162,3 +162,18 @@ fn objects_whose_head_is_missing_are_not_swept() {
     stage.pass(500);
     assert_eq!((stage.stalled(1, "mismatch"), stage.data_keys()), (1.0, keys));
 }
+
+#[test]
+fn disabling_tiering_removes_objects_only_once_the_isr_has_the_new_log_start() {
+    let mut stage = Stage::replicated();
+    stage.write_and_upload(12);
+    (1..=3).for_each(|broker| stage.until_evicted(broker));
+    let followers = [2, 3].map(|broker| stage.machine(broker));
+    followers.into_iter().for_each(|follower| stage.separate(1, follower, true));
+    stage.set("remote.log.delete.on.disable", "true");
+    stage.set("remote.storage.enable", "false");
+    stage.pass(300);
+    assert_eq!(stage.head().start.0, 0);
+    followers.into_iter().for_each(|follower| stage.separate(1, follower, false));
+    stage.until("the deletion", |stage| stage.data_keys().is_empty());
+}

@@ -3,7 +3,7 @@
 use crate::scenarios::replicated::scenes::producer_of;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
 use bucket::fake::{FakeStore, Fault, Operation};
-use model::{Producer, ProducerId};
+use model::{ErrorCode, Producer, ProducerId};
 use std::time::Duration;
 
 #[test]
@@ -133,6 +133,33 @@ fn an_unclean_leader_behind_the_head_adopts_the_bucket() {
     stage.rejoin(1);
     stage.elect(1);
     stage.check_records(0);
+}
+
+/// Compaction changes batches, so only the leader epoch shows that the logs have diverged.
+#[test]
+fn an_unclean_leader_of_a_compacted_topic_notices_records_of_another_epoch() {
+    let mut stage = Stage::replicated();
+    stage.elect(3);
+    stage.write(2);
+    let others = [1, 2].map(|broker| stage.machine(broker));
+    others.into_iter().for_each(|other| stage.separate(3, other, true));
+    let mut peer = stage.run.peer_of(3);
+    stage.run.visit(async move |_| {
+        for _ in 0..6 {
+            let response = peer.produce(9, None, 1, (TOPIC, 0), &batch(0, None)).await;
+            assert_eq!(response.unwrap().0, ErrorCode::None);
+        }
+    });
+    stage.pass(50);
+    stage.kill(3);
+    others.into_iter().for_each(|other| stage.separate(3, other, false));
+    stage.write_and_upload(4);
+    let end = stage.head().end.0;
+    (1..=2).for_each(|broker| stage.kill(broker));
+    stage.set("cleanup.policy", "compact");
+    stage.start_as_unclean_leader(3);
+    assert_eq!(stage.offsets(), (0, end));
+    assert_eq!(stage.metric(3, "weir_remote_bootstraps_total"), 1.0);
 }
 
 impl Stage {

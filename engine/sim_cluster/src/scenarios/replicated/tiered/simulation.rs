@@ -46,12 +46,14 @@ pub fn run_tiered(seed: u64) -> Outcome {
     for _ in 0..TROUBLES {
         let ms = 5 + cluster.run.random.below(300);
         cluster.run.world.run_for(Duration::from_millis(ms));
+        // Corrupting a replica waits for a full ISR, which may need records from the store.
+        cluster.repair_store();
+        cluster.run.wear_out();
         cluster.disturb_store();
         match cluster.run.random.one_in(6) {
             true => cluster.wipe_replica(),
             false => cluster.run.trouble(),
         }
-        cluster.run.wear_out();
         cluster.check_evictions(&complete);
     }
     cluster.repair_store();
@@ -76,8 +78,7 @@ fn shape(random: &mut Random) -> Shape {
         ("log.cleaner.dedupe.buffer.size", "4096".to_owned()),
         ("log.cleaner.min.cleanable.ratio", "0.1".to_owned()),
         ("weir.remote.object.bytes", any(&[1024, 1024, 4096]).to_string()),
-        // The scripted scenarios cover a small cache, which would slow the final reads down.
-        ("weir.remote.cache.bytes", "67108864".to_owned()),
+        ("weir.remote.cache.bytes", any(&[1 << 20, 64 << 20]).to_string()),
         ("weir.remote.uploads.max", any(&[1, 4]).to_string()),
         ("weir.remote.upload.interval.ms", any(&[100, 400]).to_string()),
         ("weir.remote.delete.delay.ms", any(&[0, 200]).to_string()),
@@ -168,9 +169,8 @@ impl Cluster {
         }
     }
 
-    /// Chooses how the store behaves until the next call.
+    /// Chooses how the store behaves until it is repaired.
     fn disturb_store(&mut self) {
-        self.repair_store();
         let mut random = Random::new(self.run.random.next_u64());
         let shared = Rc::clone(&self.run.shared);
         match random.below(10) {
