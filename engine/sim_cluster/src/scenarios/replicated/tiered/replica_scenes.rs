@@ -99,7 +99,7 @@ fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
         stage.delete_below(end - 7);
         stage.set("local.retention.bytes", "-1");
         stage.run.members[2].disk.set_slowness(1 + round % 4 * 10);
-        let delay = Duration::from_millis(u64::from(round / 4));
+        let delay = Duration::from_millis(round / 4);
         stage.set_faults(move |_| Some(Fault::Delay(delay)));
         stage.rejoin(3);
         stage.heal_store();
