@@ -5,7 +5,7 @@ use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::incoming::{Head, Incoming, SharedPool, receive_pool};
 use client::{addresses_of, within};
-use runtime::buffer::SharedBytes;
+use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
 use runtime::socket::Socket;
 use runtime::{Slice, race};
@@ -197,6 +197,32 @@ impl Response<'_> {
             self.client.idle.borrow_mut().push((connection, clock::now() + IDLE_MAX));
         }
         Ok(piece)
+    }
+
+    /// Whether `whole` can receive the next `length` bytes of the body.
+    pub(crate) fn can_receive_whole(&self, length: usize) -> bool {
+        let source = self.source.as_ref();
+        source.is_some_and(|(_, incoming)| incoming.can_receive_whole(self.head.framing, length))
+    }
+
+    /// Receives the next `length` bytes of the body directly into `chunk`.
+    pub(crate) async fn whole(
+        &mut self,
+        chunk: ChunkWriter,
+        length: usize,
+    ) -> Result<SharedBytes, Failure> {
+        let (connection, mut incoming) = self.source.take().expect("the caller has checked");
+        incoming.continue_in(chunk);
+        loop {
+            self.slice.rest().await;
+            let step = incoming.receive_whole(&mut self.head.framing, length);
+            let step = within(STALL_TIMEOUT, step).await;
+            let step = step.unwrap_or_else(|| Err(timed_out(STALL_TIMEOUT)));
+            if let Some(bytes) = step.map_err(Failure::transient)? {
+                self.source = Some((connection, incoming));
+                return Ok(bytes);
+            }
+        }
     }
 
     /// Reads the rest of the body.

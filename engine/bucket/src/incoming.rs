@@ -1,7 +1,7 @@
 //! The receiving side of an HTTP/1.1 connection: heads, and bodies in their three framings.
 
 use httparse::{EMPTY_HEADER, Status};
-use runtime::buffer::SharedBytes;
+use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -197,6 +197,38 @@ impl Incoming {
                 }
             };
         }
+    }
+
+    /// Whether the next `length` bytes of a body can be received directly into a chunk of that size.
+    pub(crate) fn can_receive_whole(&self, framing: Framing, length: usize) -> bool {
+        matches!(framing, Framing::Length(left) if left >= length as u64)
+            && length > RECEIVE_CHUNK_BYTES
+            && length >= self.buffer.bytes().len()
+    }
+
+    /// Makes `chunk` the target of `receive_whole`.
+    pub(crate) fn continue_in(&mut self, chunk: ChunkWriter) {
+        self.buffer.continue_in(chunk, &mut self.pool.borrow_mut());
+    }
+
+    /// Receives at most once, and returns the next `length` bytes of a body if all have arrived.
+    pub(crate) async fn receive_whole(
+        &mut self,
+        framing: &mut Framing,
+        length: usize,
+    ) -> Result<Option<SharedBytes>, String> {
+        if self.buffer.bytes().len() < length {
+            match self.stream.receive(&mut self.buffer, length).await {
+                Ok(0) => return Err(CLOSED.to_owned()),
+                Ok(_) if self.buffer.bytes().len() < length => return Ok(None),
+                Ok(_) => {}
+                Err(error) => return Err(format!("the connection failed: {error}")),
+            }
+        }
+        if let Framing::Length(left) = framing {
+            *left -= length as u64;
+        }
+        Ok(Some(self.buffer.take(length)))
     }
 
     async fn at_most(&mut self, bytes: u64) -> Result<Option<SharedBytes>, String> {

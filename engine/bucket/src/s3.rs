@@ -14,7 +14,8 @@ use crate::signing::{self, DATE_HEADER, PAYLOAD_HEADER, Unsigned};
 use crate::store::Store;
 use crate::xml::Document;
 use runtime::budget::Budget;
-use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::buffer::SharedBytes;
+use runtime::spare_chunks::SpareChunks;
 use runtime::{clock, random, timer};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -99,7 +100,7 @@ impl S3 {
         self.attempts(Operation::Get, async |may_reuse| {
             let mut response = self.send(&call, may_reuse).await?;
             check_range(&response, from, end)?;
-            read_parts(&mut response, lengths).await
+            read_parts(&mut response, lengths, &self.store.buffers).await
         })
         .await
     }
@@ -344,12 +345,17 @@ fn check_range(response: &Response<'_>, from: u64, end: u64) -> Result<(), Failu
 async fn read_parts(
     response: &mut Response<'_>,
     lengths: &[usize],
+    buffers: &Arc<SpareChunks>,
 ) -> Result<Vec<SharedBytes>, Failure> {
     let mismatch =
         || Failure::transient("the length of the response differs from that of the range");
     let (mut parts, mut pending) = (Vec::with_capacity(lengths.len()), None);
     for &length in lengths {
-        let mut part = ChunkWriter::to_fill(length.max(1));
+        let mut part = buffers.take(length.max(1));
+        if pending.is_none() && response.can_receive_whole(length) {
+            parts.push(response.whole(part, length).await?);
+            continue;
+        }
         while part.filled() < length {
             let piece = match pending.take() {
                 Some(piece) => piece,

@@ -2,6 +2,7 @@
 
 use crate::config::{Location, StoreConfig};
 use crate::counters::{Counters, OperationCounts};
+use runtime::spare_chunks::SpareChunks;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +11,8 @@ use transport::tls::client_config;
 
 /// The configuration, the results of the probe and the counters of an object store.
 pub struct Store {
+    /// The memory that downloads and uploads reuse. The owner of the store trims it.
+    pub buffers: Arc<SpareChunks>,
     pub(crate) config: StoreConfig,
     pub(crate) counters: Arc<Counters>,
     /// The TLS configuration, or the reason why HTTPS cannot be used.
@@ -31,6 +34,7 @@ impl Store {
             _ => Err("the store is not configured for TLS".to_owned()),
         };
         Arc::new(Self {
+            buffers: Arc::default(),
             config,
             counters: Arc::default(),
             tls,

@@ -7,12 +7,13 @@
 
 pub(crate) use crate::lasting::{ALIGNMENT, HUGE_PAGE_BYTES};
 use crate::lasting::{LABEL_BYTES, LastingMemory, Part, Told};
+use crate::spare_chunks::SpareChunks;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
 use std::ops::{Deref, Range};
 use std::ptr::NonNull;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
 /// Huge pages, if the system gives them, from which chunks are cut.
 struct Extent {
@@ -59,6 +60,8 @@ enum Source {
     Allocator,
     /// The system itself, where it goes back to at once: an allocator may keep what is freed.
     System,
+    /// A mapping like `System` that returns to a pool, if that still exists.
+    Spare(Weak<SpareChunks>),
     /// Cut from this.
     Extent {
         keeps: Arc<Extent>,
@@ -81,7 +84,7 @@ unsafe impl Send for Chunk {}
 unsafe impl Sync for Chunk {}
 
 impl Chunk {
-    fn new(capacity: usize) -> Self {
+    pub(crate) fn new(capacity: usize) -> Self {
         assert!(capacity > 0, "a chunk has bytes");
         assert!(capacity <= i32::MAX as usize, "a chunk's places fit 32 bits");
         let capacity = capacity.next_multiple_of(ALIGNMENT);
@@ -134,6 +137,14 @@ impl Drop for Chunk {
             Source::System => {
                 // SAFETY: mapped in `new` with this size, and this is the last owner.
                 unsafe { libc::munmap(start.cast(), self.capacity) };
+            }
+            Source::Spare(ref pool) => {
+                // This is the last owner, so the new chunk is the only one with this mapping.
+                let chunk =
+                    Self { start: self.start, capacity: self.capacity, source: Source::System };
+                if let Some(pool) = pool.upgrade() {
+                    pool.keep(chunk);
+                }
             }
             Source::Lasting { ref memory, unit, .. } => memory.give_back(unit, self.capacity),
             // The extent may live on for others: this part of its memory goes back to the system now, and is not
@@ -221,6 +232,13 @@ impl ChunkWriter {
                 libc::madvise(chunk.start.as_ptr().cast(), chunk.capacity, libc::MADV_HUGEPAGE)
             };
         }
+        Self::begin(Arc::new(chunk))
+    }
+
+    /// Writes a mapped chunk, which its last owner hands to `pool`.
+    pub(crate) fn returning(mut chunk: Chunk, pool: Weak<SpareChunks>) -> Self {
+        assert!(matches!(chunk.source, Source::System), "only mappings return to a pool");
+        chunk.source = Source::Spare(pool);
         Self::begin(Arc::new(chunk))
     }
 

@@ -39,6 +39,7 @@ pub mod simulated;
 mod slice;
 mod sockaddr;
 pub mod socket;
+pub mod spare_chunks;
 mod submit;
 pub mod thread;
 mod thread_core;

@@ -157,6 +157,17 @@ impl ReceiveBuffer {
         self.taken = 0;
     }
 
+    /// Continues in the caller's empty chunk, so that a large frame arrives where it will be kept.
+    ///
+    /// # Panics
+    /// Unless the chunk is larger than those of the pool and can hold the untaken bytes.
+    pub fn continue_in(&mut self, mut next: ChunkWriter, pool: &mut ReceivePool) {
+        assert!(next.filled() == 0 && next.capacity() > pool.large.chunk_bytes());
+        assert_eq!(next.append(self.bytes()), self.bytes().len());
+        pool.retire(self.writer.replace(next).expect("not receiving"));
+        self.taken = 0;
+    }
+
     /// How much to receive at once: a large frame alone, so that the next one starts a fresh
     /// chunk instead of being copied there; small ones as they come.
     pub(crate) fn receive_max(&self, frame_bytes: usize) -> usize {

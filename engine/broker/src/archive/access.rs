@@ -9,6 +9,7 @@ use crate::observe::logging::{info, warning};
 use bucket::{Bucket, ErrorKind, Store};
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};
+use runtime::spare_chunks::SpareChunks;
 use runtime::turns::Turns;
 use runtime::{random, timer};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -111,6 +112,11 @@ impl RemoteNode {
             self.is_probed.store(true, Relaxed);
         }
         Ok(())
+    }
+
+    /// The memory in which objects are assembled.
+    pub(crate) fn buffers(&self) -> Arc<SpareChunks> {
+        self.store.as_ref().map(|store| Arc::clone(&store.buffers)).unwrap_or_default()
     }
 
     /// The random number that identifies this process as a writer.

@@ -4,17 +4,29 @@ use model::{Offset, RecordBatch, crc32c};
 use partition::{Aborted, Producers};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::random;
+use runtime::spare_chunks::SpareChunks;
+use std::sync::Arc;
 use tiering::{Chunk, Entry, Footer, ObjectName, Writer};
 
 /// A chunk exceeds this size only if its one batch does. It is the default size of a partition's fetch.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
+
+/// The last chunk, which may still grow.
+struct OpenChunk {
+    bytes: usize,
+    crc: crc32c::Digest,
+    max_timestamp: i64,
+}
 
 /// An object under construction.
 pub(crate) struct ObjectBuilder {
     base: Offset,
     end: Offset,
     chunk_bytes_max: usize,
-    open: Option<(ChunkWriter, i64)>,
+    open: Option<OpenChunk>,
+    buffers: Arc<SpareChunks>,
+    /// The end of the body. Buffers are filled completely, regardless of the bounds of chunks.
+    buffer: Option<ChunkWriter>,
     body: Vec<SharedBytes>,
     chunks: Vec<Chunk>,
     bytes: usize,
@@ -28,10 +40,20 @@ pub(crate) struct NewObject {
 
 impl ObjectBuilder {
     /// Starts an object at an offset. `object_bytes` is the size at which the caller will finish it.
-    pub(crate) fn new(base: Offset, object_bytes: usize) -> Self {
+    pub(crate) fn new(base: Offset, object_bytes: usize, buffers: Arc<SpareChunks>) -> Self {
         let chunk_bytes_max = (object_bytes / 4).min(CHUNK_BYTES_MAX);
         let (body, chunks) = (Vec::new(), Vec::new());
-        Self { base, end: base, chunk_bytes_max, open: None, body, chunks, bytes: 0 }
+        Self {
+            base,
+            end: base,
+            chunk_bytes_max,
+            open: None,
+            buffers,
+            buffer: None,
+            body,
+            chunks,
+            bytes: 0,
+        }
     }
 
     /// The offset after its last batch.
@@ -46,33 +68,40 @@ impl ObjectBuilder {
 
     /// Copies a batch, whose last offset must be at or after `end`.
     pub(crate) fn push(&mut self, batch: RecordBatch<'_>) {
-        let bytes = batch.bytes();
-        if self
-            .open
-            .as_ref()
-            .is_some_and(|(open, _)| open.filled() + bytes.len() > self.chunk_bytes_max)
-        {
+        let mut bytes = batch.bytes();
+        if self.open.as_ref().is_some_and(|open| open.bytes + bytes.len() > self.chunk_bytes_max) {
             self.close_chunk();
         }
-        let capacity = self.chunk_bytes_max.max(bytes.len());
-        let (open, max_timestamp) =
-            self.open.get_or_insert_with(|| (ChunkWriter::with_capacity(capacity), -1));
-        open.append(bytes);
-        *max_timestamp = batch.max_timestamp().max(*max_timestamp);
+        let empty = || OpenChunk { bytes: 0, crc: crc32c::Digest::default(), max_timestamp: -1 };
+        let open = self.open.get_or_insert_with(empty);
+        open.bytes += bytes.len();
+        open.crc.update(bytes);
+        open.max_timestamp = batch.max_timestamp().max(open.max_timestamp);
         (self.end, self.bytes) = (batch.last_offset().plus(1), self.bytes + bytes.len());
+        while !bytes.is_empty() {
+            let capacity = self.chunk_bytes_max.max(1);
+            let buffer = self.buffer.get_or_insert_with(|| self.buffers.take(capacity));
+            bytes = &bytes[buffer.append(bytes)..];
+            if buffer.remaining() == 0 {
+                self.close_buffer();
+            }
+        }
     }
 
     fn close_chunk(&mut self) {
-        let Some((open, max_timestamp)) = self.open.take() else { return };
+        let Some(open) = self.open.take() else { return };
         self.chunks.push(Chunk {
             base: self.chunks.last().map_or(self.base, |last| last.end),
             end: self.end,
-            position: (self.bytes - open.filled()) as u64,
-            bytes: open.filled() as u32,
-            crc: crc32c::checksum(open.bytes()),
-            max_timestamp,
+            position: (self.bytes - open.bytes) as u64,
+            bytes: open.bytes as u32,
+            crc: open.crc.finish(),
+            max_timestamp: open.max_timestamp,
         });
-        self.body.push(open.share(0..open.filled()));
+    }
+
+    fn close_buffer(&mut self) {
+        self.body.extend(self.buffer.take().map(|buffer| buffer.share(0..buffer.filled())));
     }
 
     /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have every
@@ -85,6 +114,7 @@ impl ObjectBuilder {
         written_ms: i64,
     ) -> NewObject {
         self.close_chunk();
+        self.close_buffer();
         let Writer { generation, epoch, .. } = writer;
         let name = ObjectName { generation, epoch, base: self.base, random: random::seed() };
         let max_timestamp = self.chunks.iter().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1);

@@ -8,6 +8,7 @@ use partition::Aborted;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
+use runtime::spare_chunks::SpareChunks;
 use runtime::timer;
 use runtime::turns::Turns;
 use std::cell::{Cell, RefCell};
@@ -88,6 +89,10 @@ pub(crate) struct ChunkCache {
     queue: Rc<Turns<()>>,
     /// A download has ended.
     ended: Notify,
+}
+
+fn charge_for(chunk_bytes: usize) -> usize {
+    SpareChunks::held_for(chunk_bytes).max(CHARGE_MIN)
 }
 
 impl CacheMemory {
@@ -209,7 +214,7 @@ impl ChunkCache {
 
     /// The most chunks of this size that one reader may have downloaded ahead.
     pub(crate) fn window_max(&self, chunk_bytes: usize) -> usize {
-        self.memory.bytes_max / 4 / chunk_bytes.max(CHARGE_MIN)
+        self.memory.bytes_max / 4 / charge_for(chunk_bytes)
     }
 
     /// The cached chunk that covers an offset.
@@ -263,7 +268,7 @@ impl ChunkCache {
     fn charge(&self, chunk: &Chunk, least: Progress) -> Option<Charge> {
         let (mut slots, now) = (self.slots.borrow_mut(), clock::now());
         loop {
-            if let Some(charge) = self.memory.take(CHARGE_MIN.max(chunk.bytes as usize)) {
+            if let Some(charge) = self.memory.take(charge_for(chunk.bytes as usize)) {
                 return Some(charge);
             }
             let cached = slots.iter().filter_map(|(key, slot)| Some((*key, slot.chunk.as_ref()?)));

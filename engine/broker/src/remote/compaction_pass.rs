@@ -291,7 +291,7 @@ impl Pass {
         let (base, object_bytes) =
             (sources[0].base(), leader.shard.node.config.remote.object_bytes);
         let mut out = Output {
-            builder: ObjectBuilder::new(base, object_bytes),
+            builder: ObjectBuilder::new(base, object_bytes, leader.shard.node.remote.buffers()),
             aborted: BTreeMap::new(),
             tail: None,
             header: [0; BATCH_HEADER_BYTES],

@@ -59,6 +59,7 @@ async fn schedule(shard: Rc<Shard>) {
         let is_round = now >= next_round;
         if is_round {
             next_round = now + shard.node.config.remote.task_interval;
+            shard.node.remote.buffers().trim(now);
             shard
                 .remote
                 .bootstrapped

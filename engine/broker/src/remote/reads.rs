@@ -24,8 +24,8 @@ const TRIM_INTERVAL: Duration = Duration::from_millis(50);
 const THROTTLE_WAIT: Duration = Duration::from_millis(20);
 /// The number of offsets that a shard's fetches may wait for. Further fetches wait until their timeout.
 const REQUESTED_MAX: usize = 10_000;
-/// A sequential reader's window doubles up to this number of chunks.
-const WINDOW_MAX: usize = 32;
+/// A sequential reader's window grows to 2, 8 and then this number of chunks.
+const WINDOW_MAX: usize = 48;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
 
@@ -74,7 +74,7 @@ pub(crate) fn read_cached(
         let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
         if chunk.on_read(progress) {
             let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
-            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(chunk.window * 2)));
+            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(2 * chunk.window * chunk.window)));
         }
         if progress == Progress::Started {
             break;
@@ -254,15 +254,19 @@ async fn fetch(
 async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: usize) {
     let known = |hosted: Rc<HostedPartition>| Some((hosted.tier.head()?, hosted.log.log_start()));
     let Some((head, local_start)) = shard.replica(id).and_then(known) else { return };
-    let mut left = window;
+    let (mut left, is_wide) = (window, window >= 2 * CHUNKS_PER_REQUEST);
     for entry in head.entries_from(from).iter().take_while(|entry| entry.base() < local_start) {
-        if left == 0 {
+        // With a wide window the next footer is loaded early, so that downloads never wait for it.
+        if left == 0 && !is_wide {
             return;
         }
         let Ok(footer) = footer(&shard, id, entry).await else { return };
+        if left == 0 {
+            return;
+        }
         let first = footer.chunk_index(from);
         // Whole groups keep the requests large while the window slides by single chunks.
-        let group = if window >= 2 * CHUNKS_PER_REQUEST { CHUNKS_PER_REQUEST } else { 1 };
+        let group = if is_wide { CHUNKS_PER_REQUEST } else { 1 };
         let end = (first + left).next_multiple_of(group).min(footer.chunks.len());
         left = left.saturating_sub(end - first);
         let mut runs: Vec<Vec<(Download, Chunk)>> = Vec::new();

@@ -83,6 +83,12 @@ fn a_cut_body_or_an_ignored_range_yields_no_bytes() {
         assert_fails(bucket.get("k").await, Unavailable, "closed");
         assert_fails(bucket.get_parts("k", 0, &[10, 10]).await, Unavailable, "closed");
         assert_fails(bucket.list("").await, Unavailable, "closed");
+        store.insert("p/large", pattern(900_000));
+        assert_fails(
+            bucket.get_parts("large", 0, &[300_000, 600_000]).await,
+            Unavailable,
+            "closed",
+        );
         always(&store, Fault::IgnoreRange);
         for (from, length) in [(0, 10), (10, 10), (10, 1000)] {
             assert_fails(
