@@ -7,8 +7,9 @@ use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir
 use crate::bench::scrape_cost::scrape;
 use crate::bench::spread::{Spread, figure};
 use crate::bench::weir_cluster::Three;
-use crate::support::steps::{Done, free_address};
+use crate::support::steps::{Done, free_address, program};
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -32,6 +33,8 @@ struct Plan {
     segment_bytes: u64,
     cache_bytes: u64,
     tail_records_per_s: u32,
+    /// The limit on downloads in the second measurement of tail readers.
+    limited_bytes_per_s: u64,
     cold_readers: usize,
 }
 
@@ -42,6 +45,7 @@ const FULL: Plan = Plan {
     segment_bytes: 64 * MIB,
     cache_bytes: 256 * MIB,
     tail_records_per_s: 5000,
+    limited_bytes_per_s: 50_000_000,
     cold_readers: 1000,
 };
 const TRIAL: Plan = Plan {
@@ -51,6 +55,7 @@ const TRIAL: Plan = Plan {
     segment_bytes: 2 * MIB,
     cache_bytes: 8 * MIB,
     tail_records_per_s: 500,
+    limited_bytes_per_s: 5_000_000,
     cold_readers: 50,
 };
 
@@ -116,7 +121,9 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
     with_broker(&store, &[&format!("--weir.remote.cache.bytes={}", plan.cache_bytes)], |broker| {
         let cold_end = cold_consumer(plan, &store, broker)?;
         tail_readers(plan, broker, cold_end, rounds)?;
-        many_cold_readers(plan, broker, cold_end)
+        many_cold_readers(plan, broker, cold_end)?;
+        limit_downloads(broker, plan.limited_bytes_per_s)?;
+        tail_readers(plan, broker, cold_end, rounds)
     })?;
     replaced_broker(plan, &store)
 }
@@ -125,24 +132,31 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
 fn upload_cost(plan: &Plan, store: &Store, rounds: usize) -> Done {
     let (rate, run_s) = (plan.records_per_s, plan.run_s);
     let load = format!("--rate {rate} --partitions 4 --duration {run_s}s {BULK} --keep-topic");
-    println!("broker CPU seconds per GB, without and with uploads; {load}");
-    let mut costs = [Vec::new(), Vec::new()];
+    println!("broker CPU seconds per GB without uploads, with CRC-32C and with MD5; {load}");
+    let mut costs = [Vec::new(), Vec::new(), Vec::new()];
     for round in 0..rounds {
-        for is_tiered in [round % 2 == 1, round % 2 == 0] {
+        for variant in (round..round + costs.len()).map(|turn| turn % 3) {
+            let is_tiered = variant > 0;
+            store.set_ignores_crc32c(variant == 2);
             with_broker(store, &["--weir.remote.upload.interval.ms=3000"], |broker| {
                 let before = cpu_s(broker.pid)?;
                 let topic = if is_tiered { TIERED } else { "" };
                 let bytes = produced_bytes(&broker.load(&format!("{load} {topic}"))?)?;
                 until("all records are uploaded", || !is_tiered || stored_bytes(store) >= bytes)?;
-                costs[usize::from(is_tiered)].push((cpu_s(broker.pid)? - before) / (bytes / 1e9));
+                costs[variant].push((cpu_s(broker.pid)? - before) / (bytes / 1e9));
                 Ok(())
             })?;
         }
-        println!("  round {}: {:.3}, {:.3}", round + 1, costs[0][round], costs[1][round]);
+        let [without, crc32c, md5] = costs.each_ref().map(|costs| costs[round]);
+        println!("  round {}: {without:.3}, {crc32c:.3}, {md5:.3}", round + 1);
     }
-    let [without, with] = costs.map(|costs| Spread::of(&costs));
-    let ratio = with.median / without.median;
-    println!("median: {without}, {with}, ratio {ratio:.2} (target: at most 1.20)");
+    store.set_ignores_crc32c(false);
+    let [without, crc32c, md5] = costs.map(|costs| Spread::of(&costs));
+    println!("median without uploads: {without}");
+    for (name, with) in [("CRC-32C", crc32c), ("MD5", md5)] {
+        let ratio = with.median / without.median;
+        println!("median with {name}: {with}, ratio {ratio:.2} (target: at most 1.20)");
+    }
     Ok(())
 }
 
@@ -234,6 +248,18 @@ fn tail_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64, rounds: usize) 
     let ratio = beside.median / alone.median;
     println!("median: {alone}, {beside}, ratio {ratio:.2} (target: at most 1.50)");
     Ok(())
+}
+
+fn limit_downloads(broker: &Broker<'_>, bytes_per_s: u64) -> Done {
+    let setting = format!("remote.log.manager.fetch.max.bytes.per.second={bytes_per_s}");
+    println!("with {setting}:");
+    let mut weir = Command::new(program("weir"));
+    let output = weir.args(["config", "set", "cluster", &setting, "-b", broker.address]).output();
+    let output = output.map_err(|error| format!("weir: {error}"))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(format!("cannot set {setting}: {}", String::from_utf8_lossy(&output.stderr))),
+    }
 }
 
 fn many_cold_readers(plan: &Plan, broker: &Broker<'_>, cold_end: i64) -> Done {

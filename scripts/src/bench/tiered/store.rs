@@ -1,8 +1,12 @@
 //! An in-memory S3 server on loopback that delays every response.
 //!
-//! It checks neither signatures nor checksums, so that it takes little CPU time from the broker
-//! beside it. It has one bucket, and serves until the process ends.
+//! It checks no signatures, and only the checksums of small bodies such as the broker's probe, so
+//! that it takes little CPU time from the broker beside it. It has one bucket, and serves until the
+//! process ends.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use crc_fast::CrcAlgorithm;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -12,12 +16,14 @@ use std::time::{Duration, Instant};
 
 pub(super) const LATENCY: Duration = Duration::from_millis(50);
 const BUCKET: &str = "bench";
+const CHECKED_BYTES_MAX: usize = 4096;
 
 /// The ETag and the content of each key, and the number of writes, from which ETags derive.
 #[derive(Default)]
 struct Objects {
     by_key: BTreeMap<String, (String, Arc<Vec<u8>>)>,
     writes: u64,
+    ignores_crc32c: bool,
 }
 
 #[allow(clippy::disallowed_types)]
@@ -106,6 +112,15 @@ impl Objects {
         {
             return error(412, "PreconditionFailed");
         }
+        if let Some(stated) = request.headers.get("x-amz-checksum-crc32c")
+            && !self.ignores_crc32c
+            && body.len() <= CHECKED_BYTES_MAX
+        {
+            let crc = crc_fast::checksum(CrcAlgorithm::Crc32Iscsi, &body) as u32;
+            if *stated != STANDARD.encode(crc.to_be_bytes()) {
+                return error(400, "BadDigest");
+            }
+        }
         self.writes += 1;
         let etag = format!("\"{}\"", self.writes);
         let headers = format!("ETag: {etag}\r\n");
@@ -178,6 +193,11 @@ impl Store {
             ("secret.access.key", "unchecked"),
         ];
         settings.map(|(name, value)| format!("--weir.remote.storage.{name}={value}")).into()
+    }
+
+    /// Makes the store ignore CRC-32C, so that brokers that start later fall back to MD5.
+    pub(super) fn set_ignores_crc32c(&self, ignores: bool) {
+        self.objects.lock().expect("no thread panics").ignores_crc32c = ignores;
     }
 
     /// Frees the memory of a measurement whose brokers have stopped.
