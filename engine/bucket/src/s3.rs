@@ -345,7 +345,7 @@ fn check_range(response: &Response<'_>, from: u64, end: u64) -> Result<(), Failu
 async fn read_parts(
     response: &mut Response<'_>,
     lengths: &[usize],
-    buffers: &Arc<SpareChunks>,
+    buffers: &SpareChunks,
 ) -> Result<Vec<SharedBytes>, Failure> {
     let mismatch =
         || Failure::transient("the length of the response differs from that of the range");

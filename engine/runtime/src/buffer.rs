@@ -7,7 +7,7 @@
 
 pub(crate) use crate::lasting::{ALIGNMENT, HUGE_PAGE_BYTES};
 use crate::lasting::{LABEL_BYTES, LastingMemory, Part, Told};
-use crate::spare_chunks::SpareChunks;
+use crossbeam::queue::SegQueue;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::VecDeque;
 use std::ops::{Deref, Range};
@@ -61,7 +61,7 @@ enum Source {
     /// The system itself, where it goes back to at once: an allocator may keep what is freed.
     System,
     /// A mapping like `System` that returns to a pool, if that still exists.
-    Spare(Weak<SpareChunks>),
+    Spare(Weak<SegQueue<Chunk>>),
     /// Cut from this.
     Extent {
         keeps: Arc<Extent>,
@@ -143,7 +143,7 @@ impl Drop for Chunk {
                 let chunk =
                     Self { start: self.start, capacity: self.capacity, source: Source::System };
                 if let Some(pool) = pool.upgrade() {
-                    pool.keep(chunk);
+                    pool.push(chunk);
                 }
             }
             Source::Lasting { ref memory, unit, .. } => memory.give_back(unit, self.capacity),
@@ -236,7 +236,7 @@ impl ChunkWriter {
     }
 
     /// Writes a mapped chunk, which its last owner hands to `pool`.
-    pub(crate) fn returning(mut chunk: Chunk, pool: Weak<SpareChunks>) -> Self {
+    pub(crate) fn returning(mut chunk: Chunk, pool: Weak<SegQueue<Chunk>>) -> Self {
         assert!(matches!(chunk.source, Source::System), "only mappings return to a pool");
         chunk.source = Source::Spare(pool);
         Self::begin(Arc::new(chunk))

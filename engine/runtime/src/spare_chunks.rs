@@ -18,7 +18,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(10);
 /// The chunks that have returned.
 #[derive(Default)]
 pub struct SpareChunks {
-    chunks: SegQueue<Chunk>,
+    chunks: Arc<SegQueue<Chunk>>,
     /// The smallest number of spare chunks since the last trim.
     unused: AtomicUsize,
     next_trim: AtomicU64,
@@ -33,10 +33,10 @@ impl SpareChunks {
 
     /// Returns an empty chunk for at least `bytes`, which must be above zero.
     #[must_use]
-    pub fn take(self: &Arc<Self>, bytes: usize) -> ChunkWriter {
+    pub fn take(&self, bytes: usize) -> ChunkWriter {
         let writer = if Self::held_for(bytes) == SPARE_CHUNK_BYTES {
             let chunk = self.chunks.pop().unwrap_or_else(|| Chunk::new(SPARE_CHUNK_BYTES));
-            ChunkWriter::returning(chunk, Arc::downgrade(self))
+            ChunkWriter::returning(chunk, Arc::downgrade(&self.chunks))
         } else {
             // Spare memory gives way to chunks of other sizes.
             self.free(bytes.div_ceil(SPARE_CHUNK_BYTES));
@@ -55,10 +55,6 @@ impl SpareChunks {
         }
     }
 
-    pub(crate) fn keep(&self, chunk: Chunk) {
-        self.chunks.push(chunk);
-    }
-
     fn free(&self, count: usize) {
         std::iter::from_fn(|| self.chunks.pop()).take(count).for_each(drop);
     }
@@ -68,8 +64,8 @@ impl SpareChunks {
 mod tests {
     use super::*;
 
-    fn with_spare(count: usize) -> Arc<SpareChunks> {
-        let spare = Arc::<SpareChunks>::default();
+    fn with_spare(count: usize) -> SpareChunks {
+        let spare = SpareChunks::default();
         drop((0..count).map(|_| spare.take(SPARE_CHUNK_BYTES)).collect::<Vec<_>>());
         spare
     }
