@@ -108,6 +108,12 @@ impl World {
         self.shared.network.borrow().has_last_words()
     }
 
+    /// Whether one of the most recent log lines of any machine contains this text.
+    #[must_use]
+    pub fn has_logged(&self, text: &str) -> bool {
+        self.shared.said.borrow().iter().any(|line| line.contains(text))
+    }
+
     /// Starts a program on a machine, which gets power for it.
     pub fn start<F: Future<Output = ()> + 'static>(
         &mut self,

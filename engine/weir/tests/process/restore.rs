@@ -235,6 +235,7 @@ fn a_restore_fences_the_running_broker_and_its_successor_continues() {
     new.restart(|_| settings(home, AUTHORIZER));
     new.assert_reads_from(0);
     assert!(!snapshots(home).contains("zombie"));
+    let issued = new.client.init(None).unwrap().id;
 
     // The aborted transaction stays hidden through a second restore.
     commit(&mut new, "behind", "t", 77);
@@ -243,6 +244,11 @@ fn a_restore_fences_the_running_broker_and_its_successor_continues() {
     let (mut third, result) = restored(home, &new, AUTHORIZER);
     assert!(result["generation"] == 2 && result["source_cluster_id"] == after.0, "{result:#}");
     assert!(end_offset(&result, "t") > end && identity(&mut third).1 > after.1 + 1);
+    let id = third.client.init(None).unwrap().id;
+    assert!(
+        id > issued && id.0 >= result["first_producer_id"].as_i64().unwrap(),
+        "{id}: {result:#}"
+    );
     third.assert_reads_from(0);
     assert_eq!(committed(&mut third, "behind"), Some(77));
     report("check --deep", home, home, 0);

@@ -4,6 +4,7 @@ use crate::scenarios::replicated::scenes::producer_of;
 use crate::scenarios::replicated::tiered::stage::{Stage, TOPIC, batch, is_data, produce};
 use bucket::fake::{FakeStore, Fault, Operation};
 use model::{ErrorCode, Producer, ProducerId};
+use runtime::simulated::Link;
 use std::time::Duration;
 
 #[test]
@@ -84,11 +85,16 @@ fn a_follower_that_is_behind_the_leaders_local_log_skips_to_the_bucket() {
     stage.check_records(0);
 }
 
-/// Both the fetcher and the maintenance task want to discard such a replica, at varying moments.
+/// Both the fetcher and the maintenance task want to discard such a replica. The fetcher has a slow
+/// link, so its decision arrives before, during or after the start from the bucket.
 #[test]
 fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
     let mut stage = Stage::replicated();
-    for round in 0..12 {
+    let (leader, follower) = (stage.machine(1), stage.machine(3));
+    let latency = Duration::from_millis(20);
+    let slow = Link { delay: (latency, latency), ..Link::default() };
+    stage.run.members[2].disk.set_slowness(3);
+    for round in 0..48 {
         stage.set("local.retention.bytes", "1");
         stage.write(1);
         stage.kill(3);
@@ -98,12 +104,15 @@ fn a_follower_behind_the_log_start_offset_starts_from_the_bucket_once() {
         let end = stage.head().end.0;
         stage.delete_below(end - 7);
         stage.set("local.retention.bytes", "-1");
-        stage.run.members[2].disk.set_slowness(1 + round % 4 * 10);
-        let delay = Duration::from_millis(round / 4);
-        stage.set_faults(move |_| Some(Fault::Delay(delay)));
+        stage.run.world.set_link(leader, follower, slow);
+        stage.fail_once(Fault::Delay(Duration::from_micros(80_000 + 500 * round)), |request| {
+            is_data(request, Operation::Get)
+        });
         stage.rejoin(3);
         stage.heal_store();
+        stage.run.world.set_link(leader, follower, Link::default());
         assert_eq!(stage.local_start(3), end, "round {round}");
+        assert!(!stage.run.world.has_logged("the replica cannot be recreated"), "round {round}");
         assert_eq!(stage.metric(3, "weir_remote_bootstraps_total"), 1.0);
     }
     stage.elect(3);
