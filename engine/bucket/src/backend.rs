@@ -8,6 +8,7 @@ use crate::object::{Listed, Version};
 use crate::s3::S3;
 use crate::store::Store;
 use runtime::buffer::SharedBytes;
+use runtime::spare_chunks::SpareChunks;
 use std::sync::Arc;
 
 pub(crate) enum Kind {
@@ -49,9 +50,10 @@ impl Backend {
         from: u64,
         end: u64,
         lengths: &[usize],
+        buffers: Option<&SpareChunks>,
     ) -> Result<Vec<SharedBytes>, Failure> {
         let parts = match &self.kind {
-            Kind::S3(s3) => s3.get_parts(key, from, end, lengths).await,
+            Kind::S3(s3) => s3.get_parts(key, from, end, lengths, buffers).await,
             Kind::Directory(directory) => self
                 .counters
                 .on_request(Operation::Get, directory.get_parts(key, from, end, lengths).await),

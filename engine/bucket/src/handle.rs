@@ -6,6 +6,7 @@ use crate::object::{Listed, Version, is_valid_key};
 use crate::probe;
 use crate::store::Store;
 use runtime::buffer::SharedBytes;
+use runtime::spare_chunks::SpareChunks;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -55,6 +56,30 @@ impl Bucket {
         from: u64,
         lengths: &[usize],
     ) -> Result<Vec<SharedBytes>, StoreError> {
+        self.parts(key, from, lengths, None).await
+    }
+
+    /// Like `get_parts`, but may reuse the store's buffers. A part then holds up to
+    /// `SpareChunks::held_for` its length, which a cache must count.
+    ///
+    /// # Errors
+    /// As `get_parts`.
+    pub async fn get_parts_reusing(
+        &self,
+        key: &str,
+        from: u64,
+        lengths: &[usize],
+    ) -> Result<Vec<SharedBytes>, StoreError> {
+        self.parts(key, from, lengths, Some(&self.store.buffers)).await
+    }
+
+    async fn parts(
+        &self,
+        key: &str,
+        from: u64,
+        lengths: &[usize],
+        buffers: Option<&SpareChunks>,
+    ) -> Result<Vec<SharedBytes>, StoreError> {
         check_key("read", key)?;
         let add = |end: u64, length: &usize| {
             end.checked_add(*length as u64).filter(|_| *length <= PART_BYTES_MAX)
@@ -64,7 +89,7 @@ impl Bucket {
                 Err(Failure::lasting(ErrorKind::Unavailable, "the requested range is too large"))
             }
             Some(end) if end == from => Ok(vec![SharedBytes::copy_of(&[]); lengths.len()]),
-            Some(end) => Box::pin(self.backend.get_parts(key, from, end, lengths)).await,
+            Some(end) => Box::pin(self.backend.get_parts(key, from, end, lengths, buffers)).await,
         };
         parts.map_err(|failure| failure.during("read", key))
     }

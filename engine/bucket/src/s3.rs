@@ -14,7 +14,7 @@ use crate::signing::{self, DATE_HEADER, PAYLOAD_HEADER, Unsigned};
 use crate::store::Store;
 use crate::xml::Document;
 use runtime::budget::Budget;
-use runtime::buffer::SharedBytes;
+use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::spare_chunks::SpareChunks;
 use runtime::{clock, random, timer};
 use std::collections::BTreeSet;
@@ -94,13 +94,14 @@ impl S3 {
         from: u64,
         end: u64,
         lengths: &[usize],
+        buffers: Option<&SpareChunks>,
     ) -> Result<Vec<SharedBytes>, Failure> {
         let headers = vec![("range", format!("bytes={from}-{}", end - 1))];
         let call = Call { headers, ..Call::new("GET", Some(key)) };
         self.attempts(Operation::Get, async |may_reuse| {
             let mut response = self.send(&call, may_reuse).await?;
             check_range(&response, from, end)?;
-            read_parts(&mut response, lengths, &self.store.buffers).await
+            read_parts(&mut response, lengths, buffers).await
         })
         .await
     }
@@ -345,13 +346,16 @@ fn check_range(response: &Response<'_>, from: u64, end: u64) -> Result<(), Failu
 async fn read_parts(
     response: &mut Response<'_>,
     lengths: &[usize],
-    buffers: &SpareChunks,
+    buffers: Option<&SpareChunks>,
 ) -> Result<Vec<SharedBytes>, Failure> {
     let mismatch =
         || Failure::transient("the length of the response differs from that of the range");
     let (mut parts, mut pending) = (Vec::with_capacity(lengths.len()), None);
     for &length in lengths {
-        let mut part = buffers.take(length.max(1));
+        let mut part = match buffers {
+            Some(buffers) => buffers.take(length.max(1)),
+            None => ChunkWriter::to_fill(length.max(1)),
+        };
         if pending.is_none() && response.can_receive_whole(length) {
             parts.push(response.whole(part, length).await?);
             continue;

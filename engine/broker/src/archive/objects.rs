@@ -132,7 +132,7 @@ impl Archive {
         let Some(first) = chunks.first() else { return Ok(Vec::new()) };
         let key = self.layout.object(id, entry.name);
         let lengths: Vec<usize> = chunks.iter().map(|chunk| chunk.bytes as usize).collect();
-        let parts = self.bucket.get_parts(&key, first.position, &lengths).await?;
+        let parts = self.bucket.get_parts_reusing(&key, first.position, &lengths).await?;
         let (mut verified, mut slice) = (Vec::new(), Slice::begin());
         for (chunk, bytes) in chunks.iter().zip(parts) {
             let is_intact = chunk.matches(&bytes);

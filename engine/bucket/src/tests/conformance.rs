@@ -36,11 +36,13 @@ async fn reads(bucket: &Bucket, key: &str) {
     let parts = bucket.get_parts(key, 7, &[1, 0, 700_000, 599_992]).await.unwrap();
     let expected = [&bytes[7..8], &bytes[8..8], &bytes[8..700_008], &bytes[700_008..]];
     assert!(parts.iter().map(|part| &part[..]).eq(expected));
-    assert!(parts.iter().all(|part| part.held_bytes() <= SpareChunks::held_for(part.len()) + 4096));
-    drop(parts);
+    assert!(parts.iter().all(|part| part.held_bytes() <= part.len() + 4096));
     // Large parts arrive directly in their memory, which is reused, and small ones are copied.
     for lengths in [[600_000, 300_000, 10, 399_990], [262_145, 524_289, 262_144, 251_422]] {
-        let parts = bucket.get_parts(key, 0, &lengths).await.unwrap();
+        let parts = bucket.get_parts_reusing(key, 0, &lengths).await.unwrap();
+        assert!(
+            parts.iter().all(|part| part.held_bytes() <= SpareChunks::held_for(part.len()) + 4096)
+        );
         assert!(parts.iter().map(|part| part.len()).eq(lengths));
         assert!(parts.iter().map(|part| &part[..]).collect::<Vec<_>>().concat() == bytes);
     }
