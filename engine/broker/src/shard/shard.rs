@@ -58,7 +58,7 @@ use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{LogManagerConfig, Opened, Refusal};
 use storage::directory::topic_changes::{CatalogStore, TopicStep};
-use storage::{Log, LogDir, LogManager, Recovered, StorageError, TailCache};
+use storage::{Log, LogDir, LogManager, StorageError, TailCache};
 use wire::produce::ProduceResult;
 
 /// What shards send each other.
@@ -733,12 +733,8 @@ impl Shard {
             return Ok(hosted.log.log_end());
         }
         let committed = hosted.leader.borrow().high_watermark().min(to);
-        self.change_hosted().remove(&hosted.id);
-        hosted.give_back(&**self).await;
-        let log = Rc::clone(&hosted.log);
-        let cut = hosted.producers.truncate(&log, &hosted.name, to).await;
-        self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])
-            .await;
+        let truncation = hosted.producers.truncate(&hosted.log, &hosted.name, to);
+        let cut = self.reopen(hosted, truncation).await;
         if let Some(hosted) = self.replica(hosted.id) {
             hosted.on_leaders_high_watermark(&**self, committed);
         }

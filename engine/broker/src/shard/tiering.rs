@@ -35,11 +35,11 @@ impl Shard {
     }
 
     /// Takes a partition out of service while `work` changes its log, and then serves it again.
-    pub(crate) async fn reopen(
+    pub(crate) async fn reopen<T>(
         self: &Rc<Self>,
         hosted: &HostedPartition,
-        work: impl Future<Output = Result<(), StorageError>>,
-    ) -> Result<(), StorageError> {
+        work: impl Future<Output = Result<T, StorageError>>,
+    ) -> Result<T, StorageError> {
         self.change_hosted().remove(&hosted.id);
         hosted.give_back(&**self).await;
         let (result, log) = (work.await, Rc::clone(&hosted.log));
