@@ -1,4 +1,5 @@
 //! Plants secrets and hostile names in loadgen's inputs, and searches every output for them.
+#![allow(clippy::disallowed_methods)]
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD_NO_PAD;

@@ -4,7 +4,7 @@ use crate::config::CA_FILE;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::incoming::{Head, Incoming, SharedPool, receive_pool};
-use client::{addresses_of, within};
+use client::within;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
 use runtime::socket::Socket;
@@ -141,7 +141,9 @@ impl Client {
 
     async fn resolve(&self) -> Result<Vec<SocketAddr>, String> {
         if clock::now() >= self.addresses.borrow().1 {
-            let found = addresses_of(&self.endpoint.host_and_port()).await?;
+            let found = runtime::names::resolve(&self.endpoint.host_and_port())
+                .await
+                .map_err(|error| error.to_string())?;
             *self.addresses.borrow_mut() = (found, clock::now() + ADDRESSES_LAST);
         }
         Ok(self.addresses.borrow().0.clone())

@@ -1,12 +1,13 @@
 //! A connection to a broker as a Kafka client has it: negotiated versions, who one is, frames both ways.
 
-use crate::reach::{connect, connect_at, said, within};
+use crate::reach::{connect, connect_at, said};
 use crate::sasl::{Credentials, Exchange};
 use crate::settings::{Known, Settings};
 use model::ErrorCode;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use runtime::timer::within;
 use runtime::{random, timer};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,12 +1,12 @@
 //! Reaches an OAuth identity provider: its TLS settings, its `file:` URLs and its key set.
 
-use crate::blocking::on_thread;
 use crate::http::HttpRequest;
 use auth::jaas::Login;
 use auth::oauth::{KEY_SET_BYTES_MAX, KeySet};
 use model::text::redacted;
 use percent_encoding::percent_decode_str;
 use properties::system_property;
+use runtime::blocking::on_thread;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -50,8 +50,8 @@ fn read_small_file(path: &Path) -> Result<String, String> {
 /// Reads a token or a key set without blocking the calling thread.
 pub(crate) async fn read_file(path: &Path) -> Result<String, String> {
     let path = path.to_owned();
-    let read = on_thread("oauth-file", FILE_TIMEOUT, move || read_small_file(&path)).await?;
-    read.ok_or("reading the file timed out")?
+    let read = on_thread("oauth-file", FILE_TIMEOUT, move || read_small_file(&path)).await;
+    read.map_err(|error| error.to_string())?.ok_or("reading the file timed out")?
 }
 
 /// The place from which a listener gets its key set.

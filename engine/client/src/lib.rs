@@ -5,7 +5,6 @@
 #![forbid(unsafe_code)]
 
 mod assignors;
-mod blocking;
 mod client_file;
 mod cluster;
 mod connection;
@@ -14,7 +13,6 @@ mod identity_provider;
 mod jaas_file;
 mod leaders;
 mod member;
-mod names;
 mod partitioner;
 mod reach;
 mod reader;
@@ -38,11 +36,11 @@ pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
 pub use member::GroupMember;
-pub use names::addresses_of;
 pub use partitioner::partition_of_key;
-pub use reach::{is_refused, listens, within};
+pub use reach::{is_refused, listens};
 pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};
 pub use records::{ConsumedRecord, Header};
+pub use runtime::timer::within;
 pub use settings::{CommandConfig, Security, Settings};
 pub use snapshots::{Fetcher, fetch_snapshot};
 pub use transport::Stream;

@@ -1,9 +1,9 @@
 //! Reaching somebody at an address: connected, with TLS if that is asked for, and what to do if not.
 
-use crate::names::addresses_of;
+use runtime::names;
 use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
-use runtime::{clock, timer};
+use runtime::timer::within;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig, ClientConnection};
 use std::cell::RefCell;
@@ -26,7 +26,8 @@ pub(crate) async fn connect(
     address: &str,
     tls: Option<&Arc<ClientConfig>>,
 ) -> Result<Stream, String> {
-    connect_at(address, addresses_of(address).await?, tls).await
+    let resolved = names::resolve(address).await.map_err(|error| error.to_string())?;
+    connect_at(address, resolved, tls).await
 }
 
 /// Connects to the first of `resolved` that responds. TLS verifies the host in `address`.
@@ -70,7 +71,7 @@ pub async fn listens(address: &str) -> bool {
 
 /// Whether the machine at HOST:PORT is there and says that no process listens: the one that did has ended.
 pub async fn is_refused(address: &str) -> bool {
-    let Ok(resolved) = addresses_of(address).await else { return false };
+    let Ok(resolved) = names::resolve(address).await else { return false };
     for socket_address in resolved {
         let connected = within(CONNECT_TIMEOUT, Socket::connect(socket_address)).await;
         let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
@@ -105,12 +106,6 @@ fn advice(error: &io::Error) -> &'static str {
         }
         _ => "",
     }
-}
-
-/// `future`'s output, or `None` if `limit` passes first. The future is dropped then: use only
-/// where the connection is given up on a time-out.
-pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
-    timer::before(Some(clock::now() + limit), future).await
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use crate::connection::Connection;
 use crate::partitioner::partition_of_key;
-use crate::reach::within;
 use crate::records::Header;
 use crate::routes::{BACKOFF, Routes};
 use crate::settings::Settings;
 use model::ids::sequence_after;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId, TopicRef};
+use runtime::timer::within;
 use runtime::{clock, random, timer};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

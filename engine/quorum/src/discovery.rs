@@ -2,8 +2,9 @@
 
 use crate::node::{self, Node};
 use crate::voters::VoterAt;
-use client::{Connection, Settings, addresses_of, within};
+use client::{Connection, Settings, within};
 use model::TopicId;
+use runtime::names;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,7 +115,7 @@ pub(crate) struct Survey {
 pub(crate) async fn survey(node: &Node) -> Survey {
     let (servers, mut survey) = (&node.settings.servers, Survey::default());
     for server in servers {
-        let addresses = match addresses_of(server).await {
+        let addresses = match names::resolve(server).await {
             Ok(addresses) => addresses,
             Err(why) => {
                 survey.missing.push(format!("{server} (the name does not resolve: {why})"));

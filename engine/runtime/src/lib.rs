@@ -1,5 +1,5 @@
 //! One event loop per thread, on io_uring, epoll or a simulated back end: tasks, timers, buffers,
-//! files, sockets and mailboxes.
+//! files, sockets, name resolution and mailboxes.
 //!
 //! In: submissions. Out: completions, wake-ups, time, random numbers. Never: Kafka concepts.
 //!
@@ -9,6 +9,7 @@
 pub mod allocations;
 pub mod answers;
 mod atomics;
+pub mod blocking;
 pub mod budget;
 pub mod buffer;
 pub mod busy_time;
@@ -26,6 +27,7 @@ pub mod io_backend;
 pub mod lasting;
 pub mod left_memory;
 pub mod mailbox;
+pub mod names;
 mod nanos;
 pub mod notify;
 mod op;

@@ -114,6 +114,7 @@ impl Runtime {
             timers: RefCell::default(),
             backend: RefCell::new(backend),
             mesh: RefCell::new(None),
+            resolved_names: RefCell::default(),
         };
         Self { core: Rc::new(core) }
     }

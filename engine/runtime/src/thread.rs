@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
+use crate::thread_core::is_under_simulation;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -21,11 +22,16 @@ static ON_SHORTAGE: OnceLock<fn()> = OnceLock::new();
 ///
 /// # Errors
 /// A limit on threads or memory is reached. The text names the remedy.
+///
+/// # Panics
+/// Under simulation, because the new thread would use the real clock, disks and network.
+/// `threads::Threads` starts simulated threads.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     cpu: Option<usize>,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
+    assert!(!is_under_simulation(), "a simulation attempted to start the real thread {name:?}");
     let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         match cpu {
             Some(cpu) => pin_current(cpu),

@@ -8,8 +8,9 @@ use crate::ring::Ring;
 use crate::simulated::SimulatedBackend;
 use crate::timers::Timers;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -53,6 +54,8 @@ pub(crate) struct Core {
     pub(crate) timers: RefCell<Timers>,
     pub(crate) backend: RefCell<Backend>,
     pub(crate) mesh: RefCell<Option<Rc<dyn MeshEnd>>>,
+    /// The last successful result of `names::resolve` for each `HOST:PORT`.
+    pub(crate) resolved_names: RefCell<BTreeMap<String, Vec<SocketAddr>>>,
 }
 
 pub(crate) struct Task {
@@ -110,7 +113,10 @@ impl Core {
         match &mut *self.backend.borrow_mut() {
             Backend::Ring(ring) => ring.push(index, slots.get(index), descriptor),
             Backend::Epoll(epoll) => epoll.push(index, slots.get(index), descriptor),
-            Backend::Simulated(twin) => twin.push(index, slots.get(index)),
+            Backend::Simulated(twin) => {
+                assert!(descriptor.is_none(), "a simulation used a real socket or file");
+                twin.push(index, slots.get(index));
+            }
         }
         index
     }
@@ -159,4 +165,13 @@ pub(crate) fn with_twin<T>(f: impl FnOnce(&mut SimulatedBackend) -> T) -> Option
         Backend::Simulated(twin) => Some(f(twin)),
     })
     .flatten()
+}
+
+/// Whether the calling thread runs under simulation. A real back end may call this while it is
+/// borrowed, as epoll does when it starts a worker.
+pub(crate) fn is_under_simulation() -> bool {
+    let is_simulated = |core: &Core| {
+        core.backend.try_borrow().is_ok_and(|backend| matches!(*backend, Backend::Simulated(_)))
+    };
+    try_with_core(is_simulated).unwrap_or(false)
 }

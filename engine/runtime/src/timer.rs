@@ -45,6 +45,12 @@ pub(crate) fn is_simulated() -> bool {
     with_core(|core| matches!(&*core.backend.borrow(), Backend::Simulated(_)))
 }
 
+/// The output of `future`, or `None` if `limit` passes first. The future is then dropped, so a
+/// connection that it was receiving on must be closed.
+pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
+    before(Some(now() + limit), future).await
+}
+
 /// Waits for `future` until the clock has reached `at`, with `None` as long as it takes; `None` if
 /// it came too late.
 pub async fn before<T>(at: Option<Nanos>, future: impl Future<Output = T>) -> Option<T> {

@@ -72,12 +72,24 @@ impl World {
         Self { shared, random, machines: Vec::new(), threads: Vec::new() }
     }
 
-    /// One more machine, which nothing runs on.
+    /// Adds a machine on which nothing runs yet.
+    ///
+    /// # Panics
+    /// The address is neither in the documentation range 192.0.2.0/24 (RFC 5737) nor a loopback
+    /// address. Any other address could belong to a real host.
     pub fn add_machine(&mut self, address: IpAddr, disk: Disk) -> MachineNumber {
+        let is_reserved =
+            matches!(address, IpAddr::V4(ip) if matches!(ip.octets(), [192, 0, 2, _]));
+        assert!(is_reserved || address.is_loopback(), "{address} is outside 192.0.2.0/24");
         let number = self.shared.network.borrow_mut().add_machine(address);
         assert_eq!(number, self.machines.len(), "the network knows the same machines");
         self.machines.push(Machine { disk, clock: Rc::default() });
         MachineNumber(number)
+    }
+
+    /// Sets the addresses of a host name for all machines. With none, lookups of the name fail.
+    pub fn set_name(&mut self, name: &str, addresses: &[IpAddr]) {
+        self.shared.names.borrow_mut().insert(name.to_owned(), addresses.to_vec());
     }
 
     /// The world's clock.

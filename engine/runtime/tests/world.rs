@@ -15,7 +15,7 @@ use std::time::Duration;
 const PORT: u16 = 9092;
 
 fn ip(number: u8) -> IpAddr {
-    Ipv4Addr::new(10, 0, 0, number).into()
+    Ipv4Addr::new(192, 0, 2, number).into()
 }
 
 fn two_machines(seed: u64) -> (World, MachineNumber, MachineNumber) {

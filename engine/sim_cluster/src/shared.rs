@@ -20,7 +20,7 @@ pub(crate) const TOPICS: [(&str, i32); 3] = [(IN, 2), (OUT, 3), (PLAIN, 3)];
 pub(crate) const WORKERS: &str = "workers";
 
 /// Where the broker listens.
-pub(crate) const BROKER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+pub(crate) const BROKER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 pub(crate) const ADDRESS: SocketAddr = SocketAddr::new(BROKER, 9092);
 
 /// What a run did, for reports and to show that it did something.

@@ -4,12 +4,12 @@ use crate::histogram::{Latency, PERCENTILES};
 use crate::verdict::result::Sample;
 use client::within;
 use runtime::buffer::SharedBytes;
+use runtime::names;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket};
 use runtime::spawn;
 use std::cell::RefCell;
 use std::fmt::Write as _;
-use std::net::ToSocketAddrs;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -26,8 +26,7 @@ impl MetricsServer {
     /// Tells it on this address from now on.
     pub(crate) fn listen(&self, address: &str) -> Result<(), String> {
         let named = |why: String| format!("--metrics-listen {address}: {why}");
-        let resolved = address.to_socket_addrs().map_err(|error| named(error.to_string()))?.next();
-        let resolved = resolved.ok_or_else(|| named("no address".to_owned()))?;
+        let resolved = names::first_blocking(address).map_err(|error| named(error.to_string()))?;
         let listener = Listener::bind(resolved, false).map_err(|error| named(error.to_string()))?;
         let text = Rc::clone(&self.text);
         spawn(async move {

@@ -22,12 +22,12 @@ use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::{Interval, Progress, Window};
 use client::within;
 use runtime::clock::{self, Nanos};
+use runtime::names;
 use runtime::notify::Notify;
 use runtime::socket::{Listener, Socket};
 use runtime::{spawn, timer};
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::net::ToSocketAddrs;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -185,8 +185,7 @@ impl<T: serde::de::DeserializeOwned + 'static> Inbox<T> {
 /// Serves conductors, one after the other, until interrupted.
 pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatus, Failure> {
     let usage = |why: String| Failure::usage(format!("--listen {}: {why}", args.listen));
-    let resolved = args.listen.to_socket_addrs().map_err(|error| usage(error.to_string()))?;
-    let address = resolved.into_iter().next().ok_or_else(|| usage("no address".to_owned()))?;
+    let address = names::first_blocking(&args.listen).map_err(|error| usage(error.to_string()))?;
     if args.secret.is_none() && !address.ip().is_loopback() {
         return Err(usage(
             "any host that can connect could generate load from this machine; set --secret FILE"
@@ -450,8 +449,7 @@ impl Coordinator {
         for (number, address) in addresses.into_iter().enumerate() {
             let cannot = |why: String| Failure::own(format!("agent {address}: {why}"));
             let resolved =
-                address.to_socket_addrs().map_err(|error| cannot(error.to_string()))?.next();
-            let resolved = resolved.ok_or_else(|| cannot("no address".to_owned()))?;
+                names::first_blocking(&address).map_err(|error| cannot(error.to_string()))?;
             let connected = within(ANSWER_WITHIN, Socket::connect(resolved)).await;
             let socket = connected
                 .ok_or_else(|| cannot("the request timed out".to_owned()))?

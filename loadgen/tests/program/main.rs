@@ -145,7 +145,8 @@ fn endings_have_their_exit_codes_and_one_clear_line() {
         (&["--rate", "lots"][..], 1, "--rate"),
         (&["--no-such-flag"], 1, "--no-such-flag"),
         (&["--bootstrap-server", CLOSED], 5, "cannot reach broker"),
-        (&["--bootstrap-server", "no-such-host.invalid:1"], 5, "cannot reach broker"),
+        // The C library rejects an empty label without a DNS query.
+        (&["--bootstrap-server", "no..host:1"], 5, "cannot reach broker"),
         (&["--replication-factor", "3", "--quiet"], 5, "INVALID_REPLICATION_FACTOR"),
     ] {
         let output = loadgen(args, &dir);

@@ -4,8 +4,9 @@ use crate::config::settings::INT_MAX;
 use crate::config::values::Values;
 use metadata::alterations::PER_IP_OVERRIDES;
 use metadata::topic_settings::address_limits;
+use runtime::names;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::time::Duration;
 
 /// The limits of one listener. The broker-wide limits apply in addition.
@@ -66,10 +67,10 @@ impl Values {
         let mut overrides = BTreeMap::new();
         let limits = address_limits(self.text(PER_IP_OVERRIDES));
         for (host, limit) in limits.map_err(|why| format!("{PER_IP_OVERRIDES}: {why}"))? {
-            let addresses = (host, 0).to_socket_addrs().map_err(|error| {
+            let addresses = names::resolve_blocking(host, 0).map_err(|error| {
                 format!("{PER_IP_OVERRIDES}: {host} cannot be resolved: {error}; use an IP address")
             })?;
-            overrides.extend(addresses.map(|address| (address.ip().to_canonical(), limit)));
+            overrides.extend(addresses.iter().map(|address| (address.ip().to_canonical(), limit)));
         }
         if overrides.is_empty() && self.number("max.connections.per.ip") == 0 {
             return Err(format!(

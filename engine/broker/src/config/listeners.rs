@@ -2,7 +2,7 @@
 
 use runtime::process::host_name;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use transport::Protocol;
 
 /// What a listener is called that has no name.
@@ -162,10 +162,13 @@ pub(crate) fn endpoint(setting: &str, text: &str) -> Result<Endpoint, String> {
 /// It cannot be resolved; one line.
 pub(crate) fn resolve(of: &str, endpoint: &Endpoint) -> Result<SocketAddr, String> {
     let host = if endpoint.host.is_empty() { "0.0.0.0" } else { &endpoint.host };
-    let found = (host, endpoint.port).to_socket_addrs();
+    let found = runtime::names::resolve_blocking(host, endpoint.port);
     let found = found.map_err(|error| format!("{of}: {host} cannot be resolved: {error}"))?;
     // Java prefers IPv4.
-    found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{of}: {host} has no address"))
+    found
+        .into_iter()
+        .min_by_key(SocketAddr::is_ipv6)
+        .ok_or_else(|| format!("{of}: {host} has no address"))
 }
 
 /// `NAME:PROTOCOL` pairs; the four protocols stand for themselves.

@@ -11,8 +11,8 @@ mod tests;
 
 pub(crate) use url::{basic, percent_encoded};
 
-use crate::blocking::on_thread;
 use crate::reach::said;
+use runtime::blocking::on_thread;
 use runtime::{clock, timer};
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
@@ -205,7 +205,10 @@ impl HttpRequest {
                 }
             }?)
         };
-        on_thread("http", timeout, exchange).await?.ok_or_else(|| self.timed_out())
+        on_thread("http", timeout, exchange)
+            .await
+            .map_err(|error| error.to_string())?
+            .ok_or_else(|| self.timed_out())
     }
 
     fn timed_out(&self) -> String {

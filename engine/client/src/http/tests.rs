@@ -1,4 +1,5 @@
 //! The HTTP client against scripted servers on loopback.
+#![expect(clippy::disallowed_methods, reason = "the servers are independent of the runtime")]
 
 use super::*;
 use runtime::{Io, Runtime};

@@ -3,8 +3,9 @@
 use super::network::{CoreId, MachineId, Network};
 use crate::nanos::Nanos;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -26,6 +27,8 @@ const LINES_KEPT: usize = 400;
 pub(crate) struct Shared {
     pub(crate) now: Rc<Cell<Nanos>>,
     pub(crate) network: RefCell<Network>,
+    /// The simulated DNS. The lookup of a name without addresses fails.
+    pub(crate) names: RefCell<BTreeMap<String, Vec<IpAddr>>>,
     /// Threads that others have something for.
     pub(crate) woken: RefCell<Vec<CoreId>>,
     pub(crate) births: RefCell<Vec<Birth>>,
@@ -40,6 +43,7 @@ impl Shared {
         Rc::new(Self {
             now: Rc::new(Cell::new(Nanos(1_000_000_000))),
             network: RefCell::new(Network::new(seed)),
+            names: RefCell::default(),
             woken: RefCell::default(),
             births: RefCell::default(),
             cores: Cell::new(0),

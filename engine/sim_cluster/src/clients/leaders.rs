@@ -16,7 +16,7 @@ use wire::messages::{
 
 /// Where a broker is.
 pub(crate) fn address_of(broker: i32) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::new(10, 0, 0, broker as u8))
+    IpAddr::V4(Ipv4Addr::new(192, 0, 2, broker as u8))
 }
 
 /// Connections to brokers, and who leads what, as clients learn it.

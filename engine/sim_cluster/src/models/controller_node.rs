@@ -22,7 +22,7 @@ use wire::messages::{
 };
 use wire::primitives::Reader;
 
-pub(crate) const CONTROLLER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
+pub(crate) const CONTROLLER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 201));
 pub(crate) const PORT: u16 = 9093;
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const EPOCH: i32 = 1;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// A topic of records that may be lost.
 const LOOSE: &str = "loose";
-const SHADOW: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+const SHADOW: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 2));
 
 /// A shadow broker that replicates the simulated broker while both suffer faults.
 pub(crate) struct Follower {

@@ -200,7 +200,7 @@ impl Run {
             }
         };
         let members = (1..=brokers).map(member).collect();
-        let client = world.add_machine(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), Disk::default());
+        let client = world.add_machine(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 101)), Disk::default());
         let shared = Shared::shaped(random.next_u64(), Shape::of(seed));
         shared.brokers.set(brokers);
         Self {

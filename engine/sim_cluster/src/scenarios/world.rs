@@ -99,7 +99,7 @@ impl Run {
         let mut world = World::new(random.next_u64());
         let disk = Disk::default();
         let broker = world.add_machine(BROKER, disk.clone());
-        let ip = |number| IpAddr::V4(Ipv4Addr::new(10, 0, 1, number));
+        let ip = |number| IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100 + number));
         let clients = (1..=CLIENTS).map(|n| world.add_machine(ip(n), Disk::default())).collect();
         Self {
             world,
@@ -124,7 +124,7 @@ impl Run {
         let session_ms = assigned::SESSION_MS.to_string();
         let settings = [
             ("weir.shards.as.brokers", as_brokers),
-            ("listeners", "PLAINTEXT://10.0.0.1:9092"),
+            ("listeners", "PLAINTEXT://192.0.2.1:9092"),
             ("log.dirs", movers::log_dirs(self.has_moves)),
             ("log.segment.bytes", "1048576"),
             ("weir.tail.cache.bytes", "1048576"),

@@ -22,7 +22,7 @@ use wire::messages::{
     ListGroupsRequest, ListGroupsResponse,
 };
 
-const ADDRESS: &str = "10.0.0.1:9092";
+const ADDRESS: &str = "192.0.2.1:9092";
 /// Each group has committed its position in this list, counted from 1, for partition 0 of `orders`.
 const GROUPS: &str = "billing orders shipping analytics my-group payments audit search-indexer fraud emails \
                       gruppe-ä group0 group1 group2 group3 group4 group5 group6 group7 group8";
@@ -67,8 +67,8 @@ struct Upgrade {
 impl Upgrade {
     fn new(seed: u64, files: Files) -> Self {
         let (mut world, disk) = (World::new(seed), Disk::default());
-        let broker = world.add_machine([10, 0, 0, 1].into(), disk.clone());
-        let client = world.add_machine([10, 0, 1, 1].into(), Disk::default());
+        let broker = world.add_machine([192, 0, 2, 1].into(), disk.clone());
+        let client = world.add_machine([192, 0, 2, 101].into(), Disk::default());
         let mut upgrade =
             Self { world, disk, broker, client, is_ready: Rc::default(), failure: Rc::default() };
         upgrade.run(broker, async move {
@@ -96,7 +96,7 @@ impl Upgrade {
         let mut pairs = vec![("listeners", ADDRESS), ("log.dirs", "/data")];
         pairs.push(("weir.tail.cache.bytes", "1048576"));
         if forms_cluster {
-            pairs[0].1 = "10.0.0.1:9092,CONTROLLER://10.0.0.1:9093";
+            pairs[0].1 = "192.0.2.1:9092,CONTROLLER://192.0.2.1:9093";
             pairs.extend([("process.roles", "broker,controller"), ("node.id", "1")]);
         }
         let pairs = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));

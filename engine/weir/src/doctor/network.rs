@@ -7,7 +7,7 @@ use broker::server::HostPlan;
 use runtime::clock;
 use runtime::socket::Listener;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use storage::tools::inspect::time_of;
 
 const DAY_MS: i64 = 86_400_000;
@@ -85,8 +85,8 @@ pub(super) fn host_names(config: &Config) -> Vec<HostName> {
 }
 
 pub(super) fn resolve(HostName { purpose, host, is_for_others }: &HostName) -> Check {
-    let addresses: Vec<_> = match (host.as_str(), 0).to_socket_addrs() {
-        Ok(found) => found.map(|address| address.ip()).collect(),
+    let addresses: Vec<_> = match runtime::names::resolve_blocking(host, 0) {
+        Ok(found) => found.iter().map(SocketAddr::ip).collect(),
         Err(error) => {
             let value = format!("{purpose} {host}, which does not resolve: {error}");
             return Check::fail("dns", value, "correct the name, or add it to DNS or /etc/hosts");

@@ -23,8 +23,8 @@ from witness import Keeper, Transactor, Worker, Writer, read, say, until
 
 WEIR, HOME, TROUBLES, SEED = sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4])
 NODES = (1, 2, 3)
-CLIENTS = "10.77.0.254"
-SERVERS = ",".join(f"10.77.0.{node}:9092" for node in NODES)
+CLIENTS = "192.0.2.254"
+SERVERS = ",".join(f"192.0.2.{node}:9092" for node in NODES)
 # Frames to it reach nobody: so packets vanish, as in a network that is cut.
 NOBODY = "02:00:00:00:00:fe"
 # EXT4_IOC_SHUTDOWN, without writing the file system's journal: nothing more reaches the device.
@@ -58,7 +58,7 @@ class Node:
     """A machine: its place in the network, its disk, its broker that is a controller, too."""
 
     def __init__(self, node):
-        self.node, self.name, self.address = node, f"n{node}", f"10.77.0.{node}"
+        self.node, self.name, self.address = node, f"n{node}", f"192.0.2.{node}"
         run("ip", "netns", "add", self.name)
         run("ip", "link", "add", f"to{node}", "type", "veth", "peer", "name", "eth0", "netns", self.name)
         run("ip", "link", "set", f"to{node}", "master", "hub", "up")
@@ -90,7 +90,7 @@ class Node:
         self.mount()
 
     def start(self):
-        controllers = ",".join(f"10.77.0.{node}:9093" for node in NODES)
+        controllers = ",".join(f"192.0.2.{node}:9093" for node in NODES)
         command = ["ip", "netns", "exec", self.name, WEIR, "serve", "--process.roles", "broker,controller", "--node.id", str(self.node)]
         command += ["--controller.quorum.bootstrap.servers", controllers, "--log.dirs", os.path.join(self.disk, "data")]
         command += ["--listeners", f"{self.address}:9092,CONTROLLER://{self.address}:9093", "--broker.rack", self.name]

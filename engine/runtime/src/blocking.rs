@@ -1,18 +1,25 @@
 //! Runs a blocking call on a thread of its own, so that the caller's event loop keeps running.
 
-use runtime::{clock, thread, timer};
+use crate::{clock, thread, timer};
+use std::io;
 use std::time::Duration;
 
 const POLL_FIRST: Duration = Duration::from_micros(100);
 const POLL_LAST: Duration = Duration::from_millis(10);
 
 /// The result of `call`, or `None` if `timeout` passes first. The thread then finishes unobserved.
-pub(crate) async fn on_thread<T: Send + 'static>(
+///
+/// # Errors
+/// The thread cannot be started, or `call` panics.
+///
+/// # Panics
+/// Under simulation, as [`thread::spawn`] does.
+pub async fn on_thread<T: Send + 'static>(
     name: &str,
     timeout: Duration,
     call: impl FnOnce() -> T + Send + 'static,
-) -> Result<Option<T>, String> {
-    let running = thread::spawn(name, None, call).map_err(|error| error.to_string())?;
+) -> io::Result<Option<T>> {
+    let running = thread::spawn(name, None, call)?;
     let (until, mut pause) = (clock::now() + timeout, POLL_FIRST);
     while !running.is_finished() {
         if clock::now() >= until {
@@ -21,5 +28,5 @@ pub(crate) async fn on_thread<T: Send + 'static>(
         timer::sleep(pause).await;
         pause = (pause * 2).min(POLL_LAST);
     }
-    running.join().map(Some).map_err(|_| format!("the {name} thread panicked"))
+    running.join().map(Some).map_err(|_| io::Error::other(format!("the {name} thread panicked")))
 }
