@@ -1,8 +1,9 @@
 //! Parses the `weir.remote.storage.*` settings.
 
 use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Lookup, Source, endpoint_from};
-use crate::endpoint::Endpoint;
+use crate::endpoint;
 use crate::object::is_valid_key;
+use http::Url;
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ pub(crate) struct S3Config {
     /// Empty, or a key with a final slash.
     pub(crate) prefix: String,
     /// With virtual-hosted addressing, the host starts with the bucket's name.
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: Url,
     pub(crate) is_path_style: bool,
     pub(crate) region: String,
     pub(crate) credentials: Source,
@@ -135,7 +136,7 @@ fn s3_config(rest: &str, get: Lookup<'_>, env: Lookup<'_>) -> Result<S3Config, S
             return Err(format!("{PATH_STYLE}: the value is not supported; use true or false"));
         }
     };
-    let mut endpoint = custom.unwrap_or_else(|| Endpoint::of_aws("s3", &region));
+    let mut endpoint = custom.unwrap_or_else(|| endpoint::of_aws("s3", &region));
     if !is_path_style {
         if endpoint.ip().is_some() {
             return Err(format!(

@@ -1,7 +1,8 @@
 //! Chooses where credentials come from, by the settings and the `AWS_*` environment variables.
 
-use crate::endpoint::Endpoint;
+use crate::endpoint;
 use crate::signing::AccessKey;
+use http::Url;
 use std::path::PathBuf;
 
 /// Returns the value of a setting or of an environment variable, unless it is unset or empty.
@@ -27,7 +28,7 @@ pub(crate) enum Source {
     /// `auto` found nothing. Requests fail, but the settings can be checked on any machine.
     Missing,
     Fixed(AccessKey),
-    Role(Endpoint, Role),
+    Role(Url, Role),
 }
 
 /// A service that issues temporary credentials.
@@ -107,7 +108,7 @@ fn web_identity(env: Lookup<'_>, region: &str) -> Result<Option<Source>, String>
         .ok_or_else(|| format!("{TOKEN_FILE} needs a role; set AWS_ROLE_ARN"))?;
     let session_name = env("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "weir".to_owned());
     let endpoint = endpoint_from(env, &["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"])?;
-    let endpoint = endpoint.unwrap_or_else(|| Endpoint::of_aws("sts", region));
+    let endpoint = endpoint.unwrap_or_else(|| endpoint::of_aws("sts", region));
     let role = Role::WebIdentity { token_file: token_file.into(), arn, session_name };
     Ok(Some(Source::Role(endpoint, role)))
 }
@@ -116,9 +117,9 @@ fn container(env: Lookup<'_>) -> Result<Option<Source>, String> {
     let endpoint = match (env(RELATIVE_URI), env(FULL_URI)) {
         (Some(path), _) => {
             let url = format!("http://{}/{}", CONTAINER_HOSTS[0], path.trim_start_matches('/'));
-            Endpoint::parse(RELATIVE_URI, &url)?
+            endpoint::parse(RELATIVE_URI, &url)?
         }
-        (None, Some(url)) => Endpoint::parse(FULL_URI, &url)?,
+        (None, Some(url)) => endpoint::parse(FULL_URI, &url)?,
         (None, None) => return Ok(None),
     };
     let is_loopback =
@@ -138,19 +139,16 @@ fn instance(env: Lookup<'_>) -> Result<Option<Source>, String> {
         return Ok(None);
     }
     let url = env(METADATA_ENDPOINT).unwrap_or_else(|| "http://169.254.169.254".to_owned());
-    Ok(Some(Source::Role(Endpoint::parse(METADATA_ENDPOINT, &url)?, Role::Instance)))
+    Ok(Some(Source::Role(endpoint::parse(METADATA_ENDPOINT, &url)?, Role::Instance)))
 }
 
 /// Parses the first of these settings or variables that has a value. A path is refused.
-pub(crate) fn endpoint_from(
-    lookup: Lookup<'_>,
-    names: &[&str],
-) -> Result<Option<Endpoint>, String> {
+pub(crate) fn endpoint_from(lookup: Lookup<'_>, names: &[&str]) -> Result<Option<Url>, String> {
     let Some((name, url)) = names.iter().find_map(|name| Some((name, lookup(name)?))) else {
         return Ok(None);
     };
-    let endpoint = Endpoint::parse(name, &url)?;
-    if endpoint.target != "/" {
+    let endpoint = endpoint::parse(name, &url)?;
+    if endpoint.target() != "/" {
         return Err(format!(
             "{name}: an endpoint has no path; remove everything after the host and port"
         ));

@@ -5,11 +5,11 @@
 
 use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Role, Source};
 use crate::error::{ErrorKind, Failure};
-use crate::http::{Client, Request};
 use crate::rejection::as_name;
 use crate::signing::{AccessKey, is_token, query_of};
 use crate::store::Store;
 use crate::xml::Document;
+use http::client::{Client, Request};
 use model::calendar::days_of;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -145,7 +145,7 @@ impl Renewal {
     }
 
     async fn fetch(&self) -> Result<(AccessKey, i64), Failure> {
-        let target = &self.client.endpoint.target;
+        let target = &self.client.endpoint.target();
         let issued = match &self.role {
             Role::WebIdentity { token_file, arn, session_name } => {
                 let form = query_of(&[

@@ -1,6 +1,9 @@
 //! The error of an operation on the object store.
 
-use std::fmt;
+use crate::config::CA_FILE;
+use http::ConnectError;
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
+use std::{fmt, io};
 
 /// What a caller can conclude from a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,4 +71,28 @@ impl Failure {
     pub(crate) fn during(self, verb: &str, key: &str) -> StoreError {
         StoreError { kind: self.kind, message: format!("cannot {verb} {key:?}: {}", self.reason) }
     }
+}
+
+impl From<http::Error> for Failure {
+    fn from(error: http::Error) -> Self {
+        if let http::Error::Connect(server, ConnectError::Handshake(cause)) = &error
+            && let Some(explanation) = explain_handshake(cause)
+        {
+            return Self::transient(format!("cannot connect to {server}: {explanation}"));
+        }
+        Self::transient(error.to_string())
+    }
+}
+
+fn explain_handshake(error: &io::Error) -> Option<String> {
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    if let Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) = cause {
+        return Some(format!(
+            "the server's certificate is not trusted; set {CA_FILE} to the certificate of its CA"
+        ));
+    }
+    let has_closed = error.kind() == io::ErrorKind::UnexpectedEof;
+    (has_closed || matches!(cause, Some(rustls::Error::InvalidMessage(_)))).then(|| {
+        "the TLS handshake failed; check whether the endpoint needs http:// instead".to_owned()
+    })
 }

@@ -18,8 +18,6 @@ mod endpoint;
 mod error;
 pub mod fake;
 mod handle;
-mod http;
-mod incoming;
 mod object;
 mod probe;
 mod rejection;

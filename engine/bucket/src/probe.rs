@@ -6,7 +6,7 @@
 use crate::backend::{Backend, Kind};
 use crate::error::{ErrorKind, Failure};
 use crate::object::Version;
-use client::within;
+use runtime::timer::within;
 use runtime::{all, random, timer};
 use std::cell::Cell;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 
 use crate::config::{ENDPOINT, REGION};
 use crate::error::{ErrorKind, Failure};
-use crate::incoming::Head;
 use crate::xml::Document;
+use http::incoming::Head;
 
 /// Returns the text if it is a short name, as error codes and regions are.
 pub(crate) fn as_name(text: &str) -> Option<&str> {

@@ -1,6 +1,6 @@
 //! A connection to a broker as a Kafka client has it: negotiated versions, who one is, frames both ways.
 
-use crate::reach::{connect, connect_at, said};
+use crate::reach::{connect, connect_at};
 use crate::sasl::{Credentials, Exchange};
 use crate::settings::{Known, Settings};
 use model::ErrorCode;
@@ -15,6 +15,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
+use transport::describe_error;
 use wire::ApiKey;
 use wire::frame::response_frame_bytes;
 use wire::header::{begin_request, finish_frame, read_response_header};
@@ -384,7 +385,7 @@ pub async fn receive_frame(
         match socket.receive(buffer, wanted.unwrap_or(0)).await {
             Ok(0) => return Err(CLOSED.to_owned()),
             Ok(_) => {}
-            Err(error) => return Err(said(&error)),
+            Err(error) => return Err(describe_error(&error)),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Reaches an OAuth identity provider: its TLS settings, its `file:` URLs and its key set.
 
-use crate::http::HttpRequest;
 use auth::jaas::Login;
 use auth::oauth::{KEY_SET_BYTES_MAX, KeySet};
+use http::HttpRequest;
 use model::text::redacted;
 use percent_encoding::percent_decode_str;
 use properties::system_property;
@@ -111,7 +111,7 @@ impl KeySetSource {
             Location::File(path) => read_file(path).await?,
             Location::Http(request, tls) => {
                 let tls = tls.as_ref().map(|tls| tls.now(|_| ()));
-                request.clone().send_with(tls).await.map_err(with_jaas_remedy)?
+                request.clone().send(tls).await.map_err(with_jaas_remedy)?
             }
         };
         KeySet::parse(&text)
@@ -120,7 +120,7 @@ impl KeySetSource {
 
 /// Whether a request failed because the truststore lacks the server's CA.
 pub(crate) fn is_untrusted(why: &str) -> bool {
-    why.ends_with(crate::reach::TRUSTSTORE_REMEDY)
+    why.ends_with(transport::TRUSTSTORE_REMEDY)
 }
 
 /// Says where the truststore of a provider is set, which differs from that of a broker.

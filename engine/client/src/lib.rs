@@ -8,7 +8,6 @@ mod assignors;
 mod client_file;
 mod cluster;
 mod connection;
-mod http;
 mod identity_provider;
 mod jaas_file;
 mod leaders;
@@ -31,7 +30,6 @@ pub use cluster::{
     find_coordinator, open_any, start_offsets,
 };
 pub use connection::{Connection, receive_frame};
-pub use http::{HttpRequest, http_get};
 pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};

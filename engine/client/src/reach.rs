@@ -5,14 +5,14 @@ use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
 use runtime::timer::within;
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, ClientConnection};
+use rustls::{ClientConfig, ClientConnection};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Stream;
+use transport::{Stream, describe_error};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a TLS session receives at once.
@@ -53,7 +53,7 @@ pub(crate) async fn connect_at(
             let session = session.map_err(|error| error.to_string())?;
             let pool = Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 1)));
             let shaken = Stream::within_tls(socket, session.into(), pool).await;
-            shaken.map_err(|error| said(&error))
+            shaken.map_err(|error| describe_error(&error))
         };
         match within(CONNECT_TIMEOUT, connecting).await {
             Some(Ok(stream)) => return Ok(stream),
@@ -80,32 +80,6 @@ pub async fn is_refused(address: &str) -> bool {
         }
     }
     true
-}
-
-/// An error of a stream in words, with what to do about it.
-pub(crate) fn said(error: &io::Error) -> String {
-    let is_tls = error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
-    format!("{}{error}{}", if is_tls { "TLS: " } else { "" }, advice(error))
-}
-
-pub(crate) const TRUSTSTORE_REMEDY: &str =
-    "; set ssl.truststore.location to a truststore with the issuing CA";
-
-/// What to do about a handshake that failed.
-fn advice(error: &io::Error) -> &'static str {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match inner {
-        Some(rustls::Error::InvalidCertificate(
-            CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => TRUSTSTORE_REMEDY,
-        Some(rustls::Error::InvalidMessage(_)) => {
-            "; check that the port uses TLS (security.protocol)"
-        }
-        Some(rustls::Error::AlertReceived(_)) => {
-            ": the broker rejected the client certificate; check ssl.keystore.location"
-        }
-        _ => "",
-    }
 }
 
 #[cfg(test)]

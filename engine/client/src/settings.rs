@@ -1,7 +1,6 @@
 //! What a client says of itself and whom it trusts: Kafka's client properties (`--command-config`), read once.
 
 use crate::client_file::{normalize, parse_client_file, unused};
-use crate::http::HttpRequest;
 use crate::jaas_file::jaas_section;
 use crate::sasl::Credentials;
 use crate::tokens::{TOKEN_URL, Tokens};
@@ -90,8 +89,9 @@ pub struct Security {
 }
 
 impl Security {
-    /// How TLS is spoken now, if it is.
-    pub(crate) fn tls(&self) -> Option<Arc<ClientConfig>> {
+    /// The current TLS configuration, or `None` for a plaintext protocol.
+    #[must_use]
+    pub fn tls(&self) -> Option<Arc<ClientConfig>> {
         self.tls.as_ref().map(|renewed| renewed.now(|_| ()))
     }
 
@@ -166,17 +166,6 @@ impl Security {
             tls: has_tls.then(|| Reloadable::new(properties, client_config)).transpose()?,
             login: has_sasl.then(|| login_of(properties)).transpose()?,
         })
-    }
-}
-
-impl HttpRequest {
-    /// Sends the request and returns the body of the response. For https it uses the TLS settings
-    /// of `security`, or without those the system's trust store.
-    ///
-    /// # Errors
-    /// The server is unreachable, too slow, or responds with an error.
-    pub async fn send(self, security: &Security) -> Result<String, String> {
-        self.send_with(security.tls()).await
     }
 }
 

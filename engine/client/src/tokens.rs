@@ -1,12 +1,12 @@
 //! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
 
-use crate::http::{HttpRequest, basic, percent_encoded};
 use crate::identity_provider::{file_of, is_untrusted, read_file, tls_settings, with_jaas_remedy};
 use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
 use auth::oauth::unverified_expiry_ms;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use http::{HttpRequest, basic, percent_encoded};
 use model::text::redacted;
 use runtime::clock;
 use rustls::ClientConfig;
@@ -148,9 +148,9 @@ impl Source {
                 Ok(briefly(text.trim().to_owned()))
             }
             Self::Endpoint { url, request, tls, may_use_system_trust } => {
-                let mut response = request.clone().send_with(Some(Arc::clone(tls))).await;
+                let mut response = request.clone().send(Some(Arc::clone(tls))).await;
                 if *may_use_system_trust && response.as_ref().is_err_and(|why| is_untrusted(why)) {
-                    response = request.clone().send_with(None).await;
+                    response = request.clone().send(None).await;
                 }
                 let response = response
                     .map_err(|why| format!("no token from {url}: {}", with_jaas_remedy(why)))?;

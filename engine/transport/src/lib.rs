@@ -12,6 +12,7 @@ mod mapping_rules;
 pub mod names;
 mod protocol;
 mod reload;
+mod remedies;
 mod ssl_settings;
 mod stores;
 mod stream;
@@ -23,4 +24,5 @@ mod trust;
 
 pub use protocol::Protocol;
 pub use reload::Reloadable;
+pub use remedies::{TRUSTSTORE_REMEDY, describe_error};
 pub use stream::{PackedStream, Stream};

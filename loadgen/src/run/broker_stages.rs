@@ -3,7 +3,7 @@
 
 use crate::histogram::Latency;
 use crate::verdict::result::{LatencyFound, StageFound};
-use client::http_get;
+use http::http_get;
 use runtime::{clock, timer};
 use std::time::Duration;
 

@@ -5,7 +5,8 @@
 
 use crate::run::target::Target;
 use crate::verdict::result::{ClusterFound, Product};
-use client::{Connection, TopicView, http_get};
+use client::{Connection, TopicView};
+use http::http_get;
 use model::ErrorCode;
 use runtime::{clock, timer};
 use std::collections::BTreeMap;

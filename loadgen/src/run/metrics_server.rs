@@ -2,19 +2,13 @@
 
 use crate::histogram::{Latency, PERCENTILES};
 use crate::verdict::result::Sample;
-use client::within;
-use runtime::buffer::SharedBytes;
-use runtime::names;
-use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
-use runtime::socket::{Listener, Socket};
-use runtime::spawn;
+use http::incoming::Received;
+use http::server::{self, InvalidRequest, Options, Response, Status};
+use runtime::socket::Listener;
+use runtime::{names, spawn};
 use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::rc::Rc;
-use std::time::Duration;
-
-const REQUEST_BYTES_MAX: usize = 16 * 1024;
-const ASKED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Serves the metrics as of the last complete second.
 #[derive(Clone, Default)]
@@ -23,21 +17,14 @@ pub(crate) struct MetricsServer {
 }
 
 impl MetricsServer {
-    /// Tells it on this address from now on.
+    /// Serves the metrics on this address from now on.
     pub(crate) fn listen(&self, address: &str) -> Result<(), String> {
         let named = |why: String| format!("--metrics-listen {address}: {why}");
         let resolved = names::first_blocking(address).map_err(|error| named(error.to_string()))?;
         let listener = Listener::bind(resolved, false).map_err(|error| named(error.to_string()))?;
         let text = Rc::clone(&self.text);
-        spawn(async move {
-            while let Ok(socket) = listener.accept().await {
-                let text = Rc::clone(&text);
-                spawn(async move {
-                    let _ = within(ASKED_WITHIN, answer(&socket, &text)).await;
-                    socket.shutdown();
-                });
-            }
-        });
+        let respond = move |request| std::future::ready(respond(request, &text));
+        spawn(async move { server::serve(&listener, Options::METRICS, respond).await });
         Ok(())
     }
 
@@ -113,26 +100,15 @@ impl MetricsServer {
     }
 }
 
-/// Any GET is answered with all there is.
-async fn answer(socket: &Socket, text: &RefCell<String>) -> Option<()> {
-    let mut pool = ReceivePool::new(64 * 1024, 1);
-    let mut buffer = ReceiveBuffer::new(&mut pool);
-    while !buffer.bytes().windows(4).any(|end| end == b"\r\n\r\n") {
-        if buffer.bytes().len() > REQUEST_BYTES_MAX {
-            return None;
-        }
-        buffer.make_room(0, &mut pool);
-        if socket.receive(&mut buffer, 0).await.ok()? == 0 {
-            return None;
-        }
+/// Every path returns the metrics.
+fn respond(request: Result<Received, InvalidRequest>, text: &RefCell<String>) -> Response {
+    match request.is_ok_and(|request| request.method == "GET") {
+        true => Response::metrics(Status::Ok, text.borrow().clone()),
+        false => Response::metrics(
+            Status::MethodNotAllowed,
+            "Only GET is supported.
+"
+            .to_owned(),
+        ),
     }
-    let (status, body) = match buffer.bytes().starts_with(b"GET ") {
-        true => ("200 OK", text.borrow().clone()),
-        false => ("405 Method Not Allowed", "Only GET is supported.\n".to_owned()),
-    };
-    let answer = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    );
-    socket.send(&mut vec![SharedBytes::copy_of(answer.as_bytes())]).await.ok()
 }

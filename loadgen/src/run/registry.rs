@@ -3,7 +3,7 @@
 use crate::exit::Failure;
 use crate::load::payload::PayloadKind;
 use crate::options::args::Args;
-use client::HttpRequest;
+use http::HttpRequest;
 use model::text::redacted;
 
 /// Registers the schema of the payload for these topics, as a producer's serializer does; its id.
@@ -20,7 +20,7 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
         let named = |why: String| {
             Failure::unreachable(format!("--schema-registry {}: {path}: {why}", redacted(url)))
         };
-        let answer = request.clone().path(&path).send(&settings.security).await;
+        let answer = request.clone().path(&path).send(settings.security.tls()).await;
         let answer = answer.map_err(named)?;
         let read: Option<serde_json::Value> = serde_json::from_str(&answer).ok();
         let found = read.and_then(|answer| u32::try_from(answer["id"].as_u64()?).ok());

@@ -16,6 +16,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/properties", &[]),
     ("engine/auth", &[]),
     ("engine/transport", &["model", "runtime", "wire", "auth"]),
+    ("engine/http", &["runtime", "transport"]),
     ("engine/storage", &["model", "runtime"]),
     ("engine/partition", &["model"]),
     ("engine/tiering", &["model", "partition"]),
@@ -24,8 +25,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/coordinator", &["model", "wire"]),
     ("engine/raft", &[]),
     ("engine/controller", &["model", "metadata", "wire", "auth"]),
-    ("engine/client", &["model", "runtime", "wire", "auth", "transport", "properties"]),
-    ("engine/bucket", &["model", "runtime", "transport", "client"]),
+    ("engine/client", &["model", "runtime", "wire", "auth", "transport", "http", "properties"]),
+    ("engine/bucket", &["model", "runtime", "transport", "http"]),
     (
         "engine/quorum",
         &[
@@ -58,6 +59,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "controller",
             "properties",
             "bucket",
+            "http",
             "tiering",
         ],
     ),
@@ -73,15 +75,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "quorum",
             "broker",
             "bucket",
+            "http",
             "properties",
         ],
     ),
     ("engine/sim", &["model", "runtime", "storage", "partition", "coordinator", "wire"]),
     (
         "engine/sim_cluster",
-        &["model", "runtime", "wire", "client", "metadata", "broker", "sim", "bucket", "tiering"],
+        &[
+            "model", "runtime", "wire", "client", "metadata", "broker", "sim", "bucket", "tiering",
+            "http",
+        ],
     ),
-    ("loadgen", &["model", "runtime", "wire", "client", "weir", "properties"]),
+    ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
     ("benches", &["model", "runtime", "wire", "client", "storage", "partition", "broker"]),
     ("scripts", &[]),
 ];

@@ -3,9 +3,9 @@
 use super::fault::{Fault, Operation, Request};
 use super::state::{ACCESS_KEY_ID, BUCKET, FakeStore, REGION, SECRET_ACCESS_KEY};
 use crate::checksum::{CRC32C_HEADER, MD5_HEADER, crc32c_of, md5_of};
-use crate::incoming::Received;
 use crate::signing::{AccessKey, Unsigned, authorization};
 use crate::xml::Document;
+use http::incoming::Received;
 use percent_encoding::percent_decode_str;
 use quick_xml::escape::escape;
 use runtime::buffer::SharedBytes;

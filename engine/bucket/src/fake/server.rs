@@ -3,7 +3,7 @@
 use super::fault::{Fault, Request};
 use super::operations::{self, Reply};
 use super::state::FakeStore;
-use crate::incoming::{Incoming, Received, receive_pool};
+use http::incoming::{Incoming, Received, receive_pool};
 use runtime::buffer::SharedBytes;
 use runtime::socket::Listener;
 use runtime::{spawn, timer};

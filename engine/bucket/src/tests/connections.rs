@@ -3,8 +3,8 @@
 use super::support::{KEYS, SCRIPTED, assert_fails, body, bucket_of, pattern, response, simulate};
 use crate::error::ErrorKind;
 use crate::fake::{Fault, Operation};
-use client::within;
 use runtime::socket::Listener;
+use runtime::timer::within;
 use runtime::{all, both, spawn, timer};
 use std::collections::BTreeSet;
 use std::time::Duration;

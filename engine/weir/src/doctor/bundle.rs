@@ -4,9 +4,9 @@ use super::check::{Check, Findings};
 use super::job::time_until;
 use super::network;
 use broker::config::Config;
-use client::{HttpRequest, Security};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use http::HttpRequest;
 use runtime::clock::{self, Nanos};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -49,7 +49,7 @@ pub(super) async fn metrics(
     for (path, file) in &pages[..if is_broker { 2 } else { 1 }] {
         let fetched = async {
             let request = HttpRequest::get(address)?.path(path).timeout(time_until(deadline));
-            request.send(&Security::default()).await
+            request.send(None).await
         };
         match fetched.await {
             Ok(page) => findings.attach(format!("{folder}/{file}"), page),

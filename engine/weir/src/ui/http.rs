@@ -1,51 +1,12 @@
 //! The HTTP requests and responses of the console, without I/O.
 
+use http::incoming::{Headers, Received};
+use http::server::InvalidRequest;
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use std::fmt::Write;
 use std::str::FromStr;
 
-/// Browsers send the cookies of every other program on localhost, so this limit is generous.
-const HEAD_BYTES_MAX: usize = 64 * 1024;
-const HEADERS_MAX: usize = 100;
-/// The page runs only its own scripts, parses no string as markup, and contacts no other server.
-const COMMON_HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; \
-    style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
-    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'\r\n\
-    Cross-Origin-Opener-Policy: same-origin\r\n\
-    Cross-Origin-Resource-Policy: same-origin\r\n\
-    X-Content-Type-Options: nosniff\r\n\
-    Referrer-Policy: no-referrer\r\n\
-    Cache-Control: no-store\r\n\
-    Allow: GET, HEAD\r\n\
-    Connection: close\r\n";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
-    Ok,
-    BadRequest,
-    Forbidden,
-    NotFound,
-    MethodNotAllowed,
-    TooManyRequests,
-    HeadersTooLarge,
-    BadGateway,
-}
-
-impl Status {
-    fn line(self) -> &'static str {
-        match self {
-            Self::Ok => "200 OK",
-            Self::BadRequest => "400 Bad Request",
-            Self::Forbidden => "403 Forbidden",
-            Self::NotFound => "404 Not Found",
-            Self::MethodNotAllowed => "405 Method Not Allowed",
-            Self::TooManyRequests => "429 Too Many Requests",
-            Self::HeadersTooLarge => "431 Request Header Fields Too Large",
-            Self::BadGateway => "502 Bad Gateway",
-        }
-    }
-}
+pub(super) use http::server::{Response, Status};
 
 /// The reason why a request has no result.
 #[derive(Debug)]
@@ -73,26 +34,22 @@ pub(super) struct Request {
     pub(super) method: String,
     pub(super) path: String,
     parameters: Vec<(String, String)>,
-    headers: Vec<(String, String)>,
+    headers: Headers,
 }
 
-impl Request {
-    /// The request at the start of `bytes`, or `None` while its head is incomplete.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Option<Self>, Failure> {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Request::new(&mut headers);
-        match head.parse(&bytes[..bytes.len().min(HEAD_BYTES_MAX)]) {
-            Ok(httparse::Status::Complete(_)) => {}
-            Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
-            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-                return Err(Failure::new(Status::HeadersTooLarge, "The request is too large."));
-            }
-            Err(error) => {
-                return Err(Failure::bad_request(format!("The request is not HTTP/1: {error}.")));
+impl From<InvalidRequest> for Failure {
+    fn from(invalid: InvalidRequest) -> Self {
+        match invalid {
+            InvalidRequest::Malformed => Self::bad_request("The request is not HTTP/1."),
+            InvalidRequest::TooLarge => {
+                Self::new(Status::HeadersTooLarge, "The request is too large.")
             }
         }
-        let target = head.path.unwrap_or_default();
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    }
+}
+
+impl From<Received> for Request {
+    fn from(Received { method, path, query, headers, .. }: Received) -> Self {
         let decode = |text: &str| {
             percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
         };
@@ -100,20 +57,15 @@ impl Request {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (decode(name), decode(value))
         };
-        let header = |header: &httparse::Header<'_>| {
-            (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
-        };
-        Ok(Some(Self {
-            method: head.method.unwrap_or_default().to_owned(),
-            path: path.to_owned(),
-            parameters: query.split('&').filter(|pair| !pair.is_empty()).map(parameter).collect(),
-            headers: head.headers.iter().map(header).collect(),
-        }))
+        let parameters = query.split('&').filter(|pair| !pair.is_empty()).map(parameter).collect();
+        Self { method, path, parameters, headers }
     }
+}
 
+impl Request {
     /// The values of every header with this lower-case name.
     pub(super) fn headers(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.headers.iter().filter(move |header| header.0 == name).map(|header| header.1.as_str())
+        self.headers.all(name)
     }
 
     pub(super) fn parameter(&self, name: &str) -> Option<&str> {
@@ -145,41 +97,20 @@ impl Request {
     }
 }
 
-pub(super) struct Response {
-    status: Status,
-    content_type: &'static str,
-    /// The values must not contain text from the request or the cluster.
-    pub(super) headers: Vec<(&'static str, String)>,
-    pub(super) body: String,
-}
-
-impl Response {
-    pub(super) fn ok(content_type: &'static str, body: String) -> Self {
-        Self { status: Status::Ok, content_type, headers: Vec::new(), body }
-    }
-
-    pub(super) fn json(status: Status, value: &Value) -> Self {
-        Self { status, ..Self::ok("application/json", format!("{value}\n")) }
-    }
-
-    /// The status line and the headers.
-    pub(super) fn head(&self) -> String {
-        let mut head = format!(
-            "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{COMMON_HEADERS}",
-            self.status.line(),
-            self.content_type,
-            self.body.len()
-        );
-        for (name, value) in &self.headers {
-            let _ = write!(head, "{name}: {value}\r\n");
-        }
-        head + "\r\n"
-    }
+pub(super) fn json_response(status: Status, value: &Value) -> Response {
+    Response::new(
+        status,
+        "application/json",
+        format!(
+            "{value}
+"
+        ),
+    )
 }
 
 impl From<Failure> for Response {
     fn from(failure: Failure) -> Self {
-        Self::json(failure.status, &json!({ "error": failure.message }))
+        json_response(failure.status, &json!({ "error": failure.message }))
     }
 }
 
@@ -188,21 +119,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_parsed_once_its_head_is_complete() {
-        let bytes = b"GET /a?name=x+%3Cb%3E%2B&n=-1 HTTP/1.1\r\nHOST: localhost\r\n\r\n";
-        assert!((0..bytes.len()).all(|end| Request::parse(&bytes[..end]).unwrap().is_none()));
-        let request = Request::parse(bytes).unwrap().unwrap();
+    fn parameters_are_decoded_and_checked() {
+        let [method, path, query] = ["GET", "/a", "name=x+%3Cb%3E%2B&n=-1"].map(str::to_owned);
+        let received = Received { method, path, query, headers: Headers::default(), body: vec![] };
+        let request = Request::from(received);
         assert_eq!((&*request.path, request.parameter("name")), ("/a", Some("x <b>+")));
-        assert_eq!(request.headers("host").collect::<Vec<_>>(), ["localhost"]);
         assert!(request.number::<i64>("n").is_err());
         assert!(request.allow_only(&["name", "n"]).is_ok() && request.allow_only(&["n"]).is_err());
     }
 
     #[test]
-    fn other_protocols_and_endless_heads_are_rejected() {
-        let status = |bytes: &[u8]| Request::parse(bytes).err().map(|failure| failure.status);
-        assert_eq!(status(b"\x16\x03\x01"), Some(Status::BadRequest));
-        let long = format!("GET /{}", "a".repeat(HEAD_BYTES_MAX));
-        assert_eq!(status(long.as_bytes()), Some(Status::HeadersTooLarge));
+    fn invalid_requests_have_their_own_status() {
+        let status = |invalid: InvalidRequest| Failure::from(invalid).status;
+        assert_eq!(status(InvalidRequest::Malformed), Status::BadRequest);
+        assert_eq!(status(InvalidRequest::TooLarge), Status::HeadersTooLarge);
     }
 }

@@ -9,7 +9,7 @@ use super::measured::{Measured, mean};
 use crate::options::given::is_given;
 use crate::redaction;
 use crate::statistics::quantile;
-use client::{HttpRequest, Security};
+use http::HttpRequest;
 use model::text::redacted;
 use serde_json::Value;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub(super) async fn query(args: &PlanArgs, now_s: i64) -> Result<Option<Producti
             .query("end", &now_s.to_string())
             .query("step", &step_s.to_string())
             .timeout(Duration::from_secs_f64(args.prometheus_timeout));
-        let response = request.send(&Security::default()).await;
+        let response = request.send(None).await;
         let values = response.and_then(|response| parse(&response, &mut warnings));
         let values = values.map_err(|why| named(format!("{metric}: {why}")))?;
         if values.is_empty() && (name != CPU || args.calibrate) {

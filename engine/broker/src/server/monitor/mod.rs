@@ -6,7 +6,6 @@
 mod broker_page;
 mod group_page;
 mod group_snapshot;
-mod http;
 mod kafka_names;
 mod lag_history;
 mod node_page;

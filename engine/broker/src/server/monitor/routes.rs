@@ -2,10 +2,11 @@
 
 use crate::server::monitor::broker_page::BrokerPage;
 use crate::server::monitor::group_page::GroupPage;
-use crate::server::monitor::http::Response;
 use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::{Phase, Status};
 use crate::server::monitor::{kafka_names, node_page};
+use http::incoming::Received;
+use http::server::{self, InvalidRequest, Response};
 use runtime::notify::Notify;
 use runtime::{clock, spawn, timer};
 use std::cell::Cell;
@@ -71,12 +72,22 @@ impl Routes {
         }
     }
 
-    pub(super) async fn respond(self: Rc<Self>, path: String) -> Response {
-        let check = |result: Result<(), String>| match result {
-            Ok(()) => ("200 OK", "ok\n".to_owned()),
-            Err(reason) => ("503 Service Unavailable", reason + "\n"),
+    pub(super) async fn respond(
+        self: Rc<Self>,
+        request: Result<Received, InvalidRequest>,
+    ) -> Response {
+        use server::Status::{BadRequest, NotFound, ServiceUnavailable};
+        let Some(request) =
+            request.ok().filter(|request| matches!(&*request.method, "GET" | "HEAD"))
+        else {
+            return Response::metrics(BadRequest, "expected: GET /metrics HTTP/1.1\n".to_owned());
         };
-        let page = match &*path {
+        let ok = |body| Response::metrics(server::Status::Ok, body);
+        let check = |result: Result<(), String>| match result {
+            Ok(()) => ok("ok\n".to_owned()),
+            Err(reason) => Response::metrics(ServiceUnavailable, reason + "\n"),
+        };
+        let page = match &*request.path {
             "/livez" => return check(self.status.check_live()),
             "/readyz" => return check(self.status.check_ready()),
             "/metrics" => self.metrics().await,
@@ -86,10 +97,10 @@ impl Routes {
             },
             _ => {
                 let routes = "The routes are /metrics, /metrics/groups, /livez and /readyz.\n";
-                return ("404 Not Found", routes.to_owned());
+                return Response::metrics(NotFound, routes.to_owned());
             }
         };
-        ("200 OK", if self.has_kafka_names { kafka_names::with_aliases(page) } else { page })
+        ok(if self.has_kafka_names { kafka_names::with_aliases(page) } else { page })
     }
 
     /// Whether this node has shards that serve.

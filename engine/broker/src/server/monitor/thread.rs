@@ -1,14 +1,15 @@
 //! Starts and stops the metrics thread, and publishes the node's progress to it.
 
 use crate::config::Config;
+use crate::observe::logging::warning_of;
 use crate::server::binding::bind_metrics;
 use crate::server::host_limits::METRICS_THREAD;
-use crate::server::monitor::http;
 use crate::server::monitor::routes::Routes;
 use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::{Phase, Status};
 use crate::shard::node::Node;
 use crate::shard::shard::{Message, Shard};
+use http::server::{self, Options};
 use runtime::busy_time::BusyTime;
 use runtime::mailbox::MeshSeat;
 use runtime::socket::Listener;
@@ -21,6 +22,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const PULSE_INTERVAL: Duration = Duration::from_secs(5);
+/// `network::open_files` reserves the descriptors of these connections.
+const SERVER: Options = Options {
+    on_accept_error: |error| {
+        warning_of!(None, "Failed to accept a metrics connection.", error = error)
+    },
+    ..Options::METRICS
+};
 
 /// The node's handle to its metrics port. Without `weir.metrics.listen` there is no thread.
 pub(crate) struct Monitor {
@@ -44,7 +52,8 @@ impl Monitor {
         let has_kafka_names = config.kafka_metric_names;
         let serve = async move || {
             let routes = Rc::new(Routes::new(its_status, ShardLink::open(seat), has_kafka_names));
-            http::serve(&its_listener, move |path| Rc::clone(&routes).respond(path)).await;
+            let respond = move |request| Rc::clone(&routes).respond(request);
+            server::serve(&its_listener, SERVER, respond).await;
         };
         let thread = threads.start(METRICS_THREAD, serve).map_err(|error| error.to_string())?;
         Ok(Self { status, running: Some((listener, thread)) })

@@ -12,7 +12,7 @@ mod records;
 mod settings;
 mod topics;
 
-use super::http::{Failure, Request, Response, Status};
+use super::http::{Failure, Request, Response, Status, json_response};
 use super::state::Console;
 use serde_json::{Value, json};
 
@@ -28,7 +28,7 @@ pub(super) async fn respond(console: &Console, request: &Request) -> Response {
         Err(failure) => (failure.status, json!({ "error": failure.message })),
     };
     body["status"] = connection_status(console);
-    Response::json(status, &body)
+    json_response(status, &body)
 }
 
 /// The routes that send no request to the cluster.

@@ -49,7 +49,7 @@ pub(super) async fn export(console: &Console, request: &Request) -> Result<Respo
         "end" if page.has_skipped => "limit",
         stopped => stopped,
     };
-    let mut response = Response::ok("application/x-ndjson", String::new());
+    let mut response = Response::new(Status::Ok, "application/x-ndjson", String::new());
     response.headers = vec![
         ("Content-Disposition", "attachment; filename=records.jsonl".to_owned()),
         ("Weir-Records", page.records.len().to_string()),

@@ -4,7 +4,8 @@
 use crate::admin::quota::{self, DescribeError, Quota};
 use crate::ui::state::Console;
 use crate::ui::throttling::Throttling;
-use client::{Cluster, HttpRequest, Security};
+use client::Cluster;
+use http::HttpRequest;
 use runtime::timer;
 use std::rc::Rc;
 
@@ -47,7 +48,7 @@ pub(super) async fn scrape_forever(console: Rc<Console>, address: String) {
 
 async fn scrape(console: &Console, address: &str) -> Result<Throttling, String> {
     let request = HttpRequest::get(address)?.path("/metrics").timeout(console.settings.timeout());
-    let page = request.send(&Security::default()).await?;
+    let page = request.send(None).await?;
     Throttling::parse(&page).ok_or_else(|| {
         "the page has no quota metrics; use the weir.metrics.listen address of a broker".to_owned()
     })

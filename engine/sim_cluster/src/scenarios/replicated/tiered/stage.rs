@@ -7,9 +7,6 @@ use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered
 use crate::shared::Phase;
 use bucket::fake::{FakeStore, Fault, Operation, Request};
 use model::{BrokerId, ErrorCode, PartitionIndex, Producer, TopicPartition};
-use runtime::buffer::SharedBytes;
-use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
-use runtime::socket::Socket;
 use runtime::world::MachineNumber;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -73,21 +70,6 @@ pub(super) fn is_data(request: &Request, operation: Operation) -> bool {
 
 pub(super) fn is_head_swap(request: &Request) -> bool {
     request.operation == Operation::Swap && request.key.ends_with("/head")
-}
-
-/// Gets `/metrics` over a simulated socket. `client::http_get` would use the real network.
-async fn metrics_page(address: SocketAddr) -> String {
-    let socket = Socket::connect(address).await.expect("the broker serves its metrics");
-    let request = SharedBytes::copy_of(b"GET /metrics HTTP/1.1\r\n\r\n");
-    socket.send(&mut vec![request]).await.expect("the broker reads the request");
-    let mut pool = ReceivePool::new(256 * 1024, 1);
-    let mut buffer = ReceiveBuffer::new(&mut pool);
-    loop {
-        buffer.make_room(buffer.bytes().len() + 1, &mut pool);
-        if !socket.receive(&mut buffer, 0).await.is_ok_and(|received| received > 0) {
-            return String::from_utf8_lossy(buffer.bytes()).into_owned();
-        }
-    }
 }
 
 impl Stage {
@@ -318,7 +300,9 @@ impl Stage {
     /// The value of a series on a broker's metrics page.
     pub(super) fn metric(&mut self, broker: i32, series: &str) -> f64 {
         let address = SocketAddr::new(address_of(broker), METRICS_PORT);
-        let page = self.run.visit(async move |_| metrics_page(address).await);
+        let page =
+            self.run.visit(async move |_| http::http_get(&address.to_string(), "/metrics").await);
+        let page = page.expect("the broker serves its metrics");
         let value = page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok());
         value.unwrap_or_else(|| panic!("the page lacks {series}"))
     }

@@ -3,33 +3,58 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use ureq::http::Uri;
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
 
 const FORM: &str = "the URL must have the form http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]";
 /// Everything but the unreserved characters of RFC 3986.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-pub(crate) fn percent_encoded(text: &str) -> String {
+/// Encodes a value for a query or a form.
+#[must_use]
+pub fn percent_encoded(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
 /// The value of an `Authorization` header for USER:PASSWORD.
-pub(crate) fn basic(credentials: &[u8]) -> String {
+#[must_use]
+pub fn basic(credentials: &[u8]) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(credentials))
 }
 
-/// An HTTP URL without credentials.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Url {
-    is_tls: bool,
-    authority: String,
-    pub(super) path: String,
-    pub(super) query: String,
+/// An HTTP URL without credentials. It displays without the path and the query, which may
+/// identify credentials.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Url {
+    /// Whether the scheme is https.
+    pub is_tls: bool,
+    /// A lower-case name, or an address without brackets.
+    pub host: String,
+    /// The port, which may be the default of the scheme.
+    pub port: u16,
+    pub(crate) path: String,
+    pub(crate) query: String,
 }
 
 impl Url {
-    /// Also returns the `Authorization` header for the credentials in the URL, if it has any.
-    pub(super) fn parse(text: &str) -> Result<(Self, Option<String>), String> {
+    /// The root of the https server at `host`.
+    #[must_use]
+    pub fn https(host: String) -> Self {
+        Self {
+            is_tls: true,
+            host,
+            port: default_port(true),
+            path: String::new(),
+            query: String::new(),
+        }
+    }
+
+    /// Parses `[http[s]://][USER:PASSWORD@]HOST[:PORT][/PATH]`. Also returns the `Authorization`
+    /// header for the credentials in the URL, if it has any.
+    ///
+    /// # Errors
+    /// The URL is malformed.
+    pub fn parse(text: &str) -> Result<(Self, Option<String>), String> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
         let is_tls = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,
@@ -38,13 +63,11 @@ impl Url {
         };
         let (credentials, rest) = split_credentials(rest);
         let (authority, target) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
-        if !is_authority(authority) {
-            return Err(FORM.to_owned());
-        }
-        let mut url =
-            Self { is_tls, authority: authority.into(), path: String::new(), query: String::new() };
+        let (host, port) = split_port(authority).unwrap_or((authority, default_port(is_tls)));
+        let host = canonical_host(host).filter(|_| port != 0).ok_or(FORM)?;
+        let mut url = Self { is_tls, port, ..Self::https(host) };
         url.set_target(target);
-        url.uri()?;
+        url.check_target()?;
         let decoded = |text| percent_decode_str(text).collect::<Vec<u8>>();
         let authorization = credentials.map(|text| {
             let (user, password) = text.split_once(':').unwrap_or((text, ""));
@@ -59,20 +82,40 @@ impl Url {
         (self.path, self.query) = (path.to_owned(), query.to_owned());
     }
 
-    pub(super) fn uri(&self) -> Result<Uri, String> {
-        let scheme = if self.is_tls { "https" } else { "http" };
+    /// The path and the query, which start with a slash.
+    #[must_use]
+    pub fn target(&self) -> String {
         let path = if self.path.is_empty() { "/" } else { &self.path };
         let separator = if self.query.is_empty() { "" } else { "?" };
-        let text = format!("{scheme}://{}{path}{separator}{}", self.authority, self.query);
-        text.parse().map_err(|_| FORM.to_owned())
+        format!("{path}{separator}{}", self.query)
     }
 
-    pub(super) fn is_tls(&self) -> bool {
-        self.is_tls
+    /// A space or a control character would end the request line.
+    pub(crate) fn check_target(&self) -> Result<(), String> {
+        let is_forbidden = |one: char| one == ' ' || one.is_control();
+        if self.target().contains(is_forbidden) { Err(FORM.to_owned()) } else { Ok(()) }
+    }
+
+    /// The host, if it is an IP address.
+    #[must_use]
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.host.parse().ok()
+    }
+
+    pub(crate) fn host_and_port(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
+    /// The value of the `Host` header, which omits the default port.
+    #[must_use]
+    pub fn authority(&self) -> String {
+        let full = self.host_and_port();
+        full.strip_suffix(&format!(":{}", default_port(self.is_tls))).unwrap_or(&full).to_owned()
     }
 
     /// The URL that a `Location` header in the response to this one names.
-    pub(super) fn redirected(&self, location: &str) -> Result<Self, String> {
+    pub(crate) fn redirected(&self, location: &str) -> Result<Self, String> {
         let scheme = if self.is_tls { "https:" } else { "http:" };
         let head = location.split(['/', '?']).next().unwrap_or_default();
         let mut next = self.clone();
@@ -96,14 +139,34 @@ impl Url {
 
     /// Whether credentials for this URL may be sent to `other`: it is the same server, or the
     /// same host with TLS added.
-    pub(super) fn shares_credentials_with(&self, other: &Self) -> bool {
+    pub(crate) fn shares_credentials_with(&self, other: &Self) -> bool {
         let is_upgrade = !self.is_tls && other.is_tls;
-        let ((host, port), (other_host, other_port)) = (self.address(), other.address());
-        host.eq_ignore_ascii_case(other_host) && (is_upgrade || port == other_port)
+        self.host == other.host && (is_upgrade || self.port == other.port)
     }
+}
 
-    fn address(&self) -> (&str, u16) {
-        split_port(&self.authority).unwrap_or((&self.authority, if self.is_tls { 443 } else { 80 }))
+impl fmt::Display for Url {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}://{}", if self.is_tls { "https" } else { "http" }, self.authority())
+    }
+}
+
+impl fmt::Debug for Url {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, out)
+    }
+}
+
+fn default_port(is_tls: bool) -> u16 {
+    if is_tls { 443 } else { 80 }
+}
+
+fn canonical_host(host: &str) -> Option<String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    match host.strip_prefix('[') {
+        Some(rest) => Some(rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?.to_string()),
+        None if !host.is_empty() && host.bytes().all(is_allowed) => Some(host.to_ascii_lowercase()),
+        None => None,
     }
 }
 
@@ -145,15 +208,25 @@ mod tests {
             ("https://[::1]/p", "https://[::1]/p", None),
             ("https://a:p@ss@h/p", "https://h/p", Some("a:p@ss")),
             ("https://key:a%2Fb%3A@h", "https://h/", Some("key:a/b:")),
-            ("https://key:a/b+c@h:443/p", "https://h:443/p", Some("key:a/b+c")),
+            ("https://key:a/b+c@h:443/p", "https://h/p", Some("key:a/b+c")),
             ("https://key:a#b?c@h", "https://h/", Some("key:a#b?c")),
             ("https://token@h", "https://h/", Some("token:")),
         ] {
             let (url, authorization) = Url::parse(text).unwrap();
-            assert_eq!(url.uri().unwrap().to_string(), expected);
+            assert_eq!(format!("{url}{}", url.target()), expected);
             assert_eq!(authorization, credentials.map(|text| basic(text.as_bytes())), "{text}");
         }
-        for text in ["ftp://u:hunter2@h", "http://u:hunter2", "http://", "http://u:hunter2@h h"] {
+        for text in [
+            "ftp://u:hunter2@h",
+            "http://u:hunter2",
+            "http://",
+            "http://u:hunter2@h h",
+            "h:0",
+            "h:65536",
+            "[h]",
+            "h/hunter2 HTTP/1.1",
+            "h/?hunter2\r\nx: y",
+        ] {
             assert!(!Url::parse(text).unwrap_err().contains("hunter2"), "{text}");
         }
         assert_eq!(percent_encoded("a b/ä"), "a%20b%2F%C3%A4");
@@ -166,12 +239,12 @@ mod tests {
             ("/x?y", "http://h:81/x?y", true),
             ("c", "http://h:81/a/c", true),
             ("?r=http://x", "http://h:81/a/b?r=http://x", true),
-            ("https://H/x", "https://H/x", true),
+            ("https://H/x", "https://h/x", true),
             ("//h:82/x", "http://h:82/x", false),
             ("https://other/x", "https://other/x", false),
         ] {
             let to = from.redirected(location).unwrap();
-            assert_eq!(to.uri().unwrap().to_string(), expected);
+            assert_eq!(format!("{to}{}", to.target()), expected);
             assert_eq!(from.shares_credentials_with(&to), shares, "{location}");
         }
         assert!(url("https://h/").redirected("http://h/").is_err());

@@ -1,13 +1,16 @@
 //! The HTTP client against scripted servers on loopback.
 #![expect(clippy::disallowed_methods, reason = "the servers are independent of the runtime")]
 
-use super::*;
+use crate::{HttpRequest, basic};
 use runtime::{Io, Runtime};
 use rustls::pki_types::PrivateKeyDer;
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::{ClientConfig, ServerConfig, ServerConnection, StreamOwned};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
+use transport::tls::client_config;
 
 fn response(status: &str, headers: &str, body: &str) -> String {
     format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len())
@@ -44,7 +47,7 @@ fn serve(
 }
 
 fn send(request: HttpRequest, tls: Option<Arc<ClientConfig>>) -> Result<String, String> {
-    Runtime::new(Io::Host).unwrap().block_on(request.send_with(tls)).unwrap()
+    Runtime::new(Io::Host).unwrap().block_on(request.send(tls)).unwrap()
 }
 
 #[test]

@@ -1,19 +1,18 @@
 //! An HTTP/1.1 client for one endpoint, with keep-alive and timeouts on progress.
 
-use crate::config::CA_FILE;
-use crate::endpoint::Endpoint;
-use crate::error::Failure;
+use crate::error::{ConnectError, Error};
 use crate::incoming::{Head, Incoming, SharedPool, receive_pool};
-use client::within;
+use crate::url::Url;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
 use runtime::socket::Socket;
-use runtime::{Slice, race};
+use runtime::timer::within;
+use runtime::{Slice, names, race};
 use rustls::pki_types::ServerName;
-use rustls::{CertificateError, ClientConfig, ClientConnection};
+use rustls::{ClientConfig, ClientConnection};
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -22,12 +21,12 @@ use std::time::Duration;
 use transport::Stream;
 
 /// Idle connections are closed to stay within this number. The caller bounds the active ones.
-pub(crate) const CONNECTIONS_MAX: usize = 32;
+pub const CONNECTIONS_MAX: usize = 32;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUTS_MAX: usize = 2;
-/// A request fails if it neither sends nor receives anything for this time.
+/// By default, a request fails if it neither sends nor receives anything for this time.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// A store may take a further second to respond for each of these amounts of a request's body.
+/// A server may take a further second to respond for each of these amounts of a request's body.
 const STORED_BYTES_PER_S: usize = 4 << 20;
 /// After a failed send, the client waits this long for a response that explains it.
 const EXPLANATION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,14 +36,18 @@ const PLAIN_SEND_BYTES: usize = 512 * 1024;
 /// The ciphertext of this amount is small enough for the allocator to reuse its memory.
 const TLS_SEND_BYTES: usize = 48 * 1024;
 
-/// A request. The client adds `Host` unless `headers` has it, and the framing.
-pub(crate) struct Request<'a> {
-    pub(crate) method: &'a str,
-    pub(crate) target: &'a str,
-    pub(crate) headers: &'a [(&'a str, String)],
-    pub(crate) body: &'a [SharedBytes],
+/// A request. The client adds the framing, and `host` and `user-agent` unless `headers` has them.
+pub struct Request<'a> {
+    /// The method, such as `GET`.
+    pub method: &'a str,
+    /// The encoded path and query.
+    pub target: &'a str,
+    /// Headers with lower-case names. The values must not contain control characters.
+    pub headers: &'a [(&'a str, String)],
+    /// The pieces of the body, which are sent without a copy.
+    pub body: &'a [SharedBytes],
     /// Whether the request may use an idle connection, which the server may be closing.
-    pub(crate) may_reuse: bool,
+    pub may_reuse: bool,
 }
 
 struct Connection {
@@ -52,8 +55,11 @@ struct Connection {
     _counted: Rc<()>,
 }
 
-pub(crate) struct Client {
-    pub(crate) endpoint: Endpoint,
+/// The connections of one thread to one server.
+pub struct Client {
+    /// The server. The client ignores the path and the query.
+    pub endpoint: Url,
+    pub(crate) stall_timeout: Duration,
     tls: Result<Arc<ClientConfig>, String>,
     pool: SharedPool,
     /// Idle connections with the time at which they expire, oldest first.
@@ -65,17 +71,21 @@ pub(crate) struct Client {
 }
 
 /// A response whose body is still to be read. Dropping it early closes the connection.
-pub(crate) struct Response<'a> {
-    pub(crate) head: Head,
+pub struct Response<'a> {
+    /// The status and the headers.
+    pub head: Head,
     client: &'a Client,
     source: Option<(Connection, Incoming)>,
     slice: Slice,
 }
 
 impl Client {
-    pub(crate) fn new(endpoint: Endpoint, tls: Result<Arc<ClientConfig>, String>) -> Self {
+    /// An error in `tls` fails each connection to an https endpoint, and is ignored for http.
+    #[must_use]
+    pub fn new(endpoint: Url, tls: Result<Arc<ClientConfig>, String>) -> Self {
         Self {
             endpoint,
+            stall_timeout: STALL_TIMEOUT,
             tls,
             pool: receive_pool(),
             idle: RefCell::default(),
@@ -86,22 +96,21 @@ impl Client {
     }
 
     /// Sends a request once, and returns when the head of the response has arrived.
-    pub(crate) async fn send(&self, request: &Request<'_>) -> Result<Response<'_>, Failure> {
+    pub async fn send(&self, request: &Request<'_>) -> Result<Response<'_>, Error> {
         let connection = match self.take_idle(request.may_reuse) {
             Some(connection) => connection,
             // Rare and large, so the futures of requests do not reserve its memory.
-            None => Box::pin(self.connect()).await.map_err(|reason| {
-                Failure::transient(format!("cannot connect to {}: {reason}", self.endpoint))
-            })?,
+            None => Box::pin(self.connect())
+                .await
+                .map_err(|cause| Error::Connect(self.endpoint.to_string(), cause))?,
         };
         let body_bytes: usize = request.body.iter().map(|piece| piece.len()).sum();
         let head = SharedBytes::copy_of(self.head_of(request, body_bytes).as_bytes());
         let mut incoming = Incoming::new(Rc::clone(&connection.stream), Rc::clone(&self.pool));
         let patience =
-            STALL_TIMEOUT + Duration::from_secs((body_bytes / STORED_BYTES_PER_S) as u64);
+            self.stall_timeout + Duration::from_secs((body_bytes / STORED_BYTES_PER_S) as u64);
         let sending = send_all(&connection.stream, head, request.body);
-        let head = exchange(sending, incoming.response(), patience).await;
-        let head = head.map_err(Failure::transient)?;
+        let head = exchange(sending, incoming.response(), patience).await?;
         Ok(Response {
             head,
             client: self,
@@ -121,7 +130,10 @@ impl Client {
         if request.method != "GET" {
             let _ = write!(head, "content-length: {body_bytes}\r\n");
         }
-        head + "accept-encoding: identity\r\nuser-agent: weir\r\n\r\n"
+        if request.headers.iter().all(|(name, _)| *name != "user-agent") {
+            head.push_str("user-agent: weir\r\n");
+        }
+        head + "accept-encoding: identity\r\n\r\n"
     }
 
     /// Returns the newest idle connection, or makes room for a new one.
@@ -139,22 +151,21 @@ impl Client {
         None
     }
 
-    async fn resolve(&self) -> Result<Vec<SocketAddr>, String> {
+    async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         if clock::now() >= self.addresses.borrow().1 {
-            let found = runtime::names::resolve(&self.endpoint.host_and_port())
-                .await
-                .map_err(|error| error.to_string())?;
+            let found = names::resolve(&self.endpoint.host_and_port()).await?;
             *self.addresses.borrow_mut() = (found, clock::now() + ADDRESSES_LAST);
         }
         Ok(self.addresses.borrow().0.clone())
     }
 
-    /// Each connection starts at the next address, which spreads the load over a store's servers.
-    async fn connect(&self) -> Result<Connection, String> {
+    /// Each connection starts at the next address, which spreads the load over the addresses.
+    async fn connect(&self) -> Result<Connection, ConnectError> {
         let counted = Rc::clone(&self.open);
-        let addresses = self.resolve().await?;
+        let addresses = self.resolve().await.map_err(ConnectError::Unreachable)?;
         let first = self.next_address.replace(self.next_address.get().wrapping_add(1));
-        let (mut reason, mut timeouts) = ("the host name has no address".to_owned(), 0);
+        let none = io::Error::new(ErrorKind::NotFound, "the host name has no address");
+        let (mut reason, mut timeouts) = (ConnectError::Unreachable(none), 0);
         for index in 0..addresses.len() {
             let address = addresses[first.wrapping_add(index) % addresses.len()];
             match within(CONNECT_TIMEOUT, self.connect_to(address)).await {
@@ -162,7 +173,9 @@ impl Client {
                     return Ok(Connection { stream: Rc::new(stream), _counted: counted });
                 }
                 Some(Err(error)) => reason = error,
-                None => (reason, timeouts) = (timed_out(CONNECT_TIMEOUT), timeouts + 1),
+                None => {
+                    (reason, timeouts) = (ConnectError::TimedOut(CONNECT_TIMEOUT), timeouts + 1)
+                }
             }
             if timeouts == CONNECT_TIMEOUTS_MAX {
                 break;
@@ -171,28 +184,28 @@ impl Client {
         Err(reason)
     }
 
-    async fn connect_to(&self, address: SocketAddr) -> Result<Stream, String> {
-        let socket = Rc::new(Socket::connect(address).await.map_err(|error| error.to_string())?);
+    async fn connect_to(&self, address: SocketAddr) -> Result<Stream, ConnectError> {
+        use ConnectError::{Handshake, TlsSettings, Unreachable};
+        let socket = Rc::new(Socket::connect(address).await.map_err(Unreachable)?);
         if !self.endpoint.is_tls {
             return Ok(Stream::plain(socket));
         }
-        let name =
-            ServerName::try_from(self.endpoint.host.clone()).map_err(|error| error.to_string())?;
-        let session =
-            ClientConnection::new(self.tls.clone()?, name).map_err(|error| error.to_string())?;
-        let stream = Stream::within_tls(socket, session.into(), Rc::clone(&self.pool)).await;
-        stream.map_err(|error| explain_handshake(&error))
+        let name = ServerName::try_from(self.endpoint.host.clone());
+        let name = name.map_err(|error| TlsSettings(error.to_string()))?;
+        let session = ClientConnection::new(self.tls.clone().map_err(TlsSettings)?, name);
+        let session = session.map_err(|error| TlsSettings(error.to_string()))?;
+        Stream::within_tls(socket, session.into(), Rc::clone(&self.pool)).await.map_err(Handshake)
     }
 }
 
 impl Response<'_> {
     /// Returns the next bytes of the body, or `None` at its end.
-    pub(crate) async fn piece(&mut self) -> Result<Option<SharedBytes>, Failure> {
+    pub async fn piece(&mut self) -> Result<Option<SharedBytes>, Error> {
         self.slice.rest().await;
         let Some((connection, mut incoming)) = self.source.take() else { return Ok(None) };
-        let piece = within(STALL_TIMEOUT, incoming.piece(&mut self.head.framing)).await;
-        let piece =
-            piece.unwrap_or_else(|| Err(timed_out(STALL_TIMEOUT))).map_err(Failure::transient)?;
+        let timeout = self.client.stall_timeout;
+        let piece = within(timeout, incoming.piece(&mut self.head.framing)).await;
+        let piece = piece.ok_or(Error::Stalled(timeout))??;
         if piece.is_some() {
             self.source = Some((connection, incoming));
         } else if incoming.finish() && self.head.keeps_alive {
@@ -202,25 +215,21 @@ impl Response<'_> {
     }
 
     /// Whether `whole` can receive the next `length` bytes of the body.
-    pub(crate) fn can_receive_whole(&self, length: usize) -> bool {
+    #[must_use]
+    pub fn can_receive_whole(&self, length: usize) -> bool {
         let source = self.source.as_ref();
         source.is_some_and(|(_, incoming)| incoming.can_receive_whole(self.head.framing, length))
     }
 
     /// Receives the next `length` bytes of the body directly into `chunk`.
-    pub(crate) async fn whole(
-        &mut self,
-        chunk: ChunkWriter,
-        length: usize,
-    ) -> Result<SharedBytes, Failure> {
+    pub async fn whole(&mut self, chunk: ChunkWriter, length: usize) -> Result<SharedBytes, Error> {
         let (connection, mut incoming) = self.source.take().expect("the caller has checked");
         incoming.continue_in(chunk);
         loop {
             self.slice.rest().await;
             let step = incoming.receive_whole(&mut self.head.framing, length);
-            let step = within(STALL_TIMEOUT, step).await;
-            let step = step.unwrap_or_else(|| Err(timed_out(STALL_TIMEOUT)));
-            if let Some(bytes) = step.map_err(Failure::transient)? {
+            let timeout = self.client.stall_timeout;
+            if let Some(bytes) = within(timeout, step).await.ok_or(Error::Stalled(timeout))?? {
                 self.source = Some((connection, incoming));
                 return Ok(bytes);
             }
@@ -228,11 +237,11 @@ impl Response<'_> {
     }
 
     /// Reads the rest of the body.
-    pub(crate) async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    pub async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, Error> {
         let mut body = Vec::new();
         while let Some(piece) = self.piece().await? {
             if body.len() + piece.len() > bytes_max {
-                return Err(Failure::transient(format!("the response exceeds {bytes_max} bytes")));
+                return Err(Error::BodyTooLarge(bytes_max));
             }
             body.extend_from_slice(&piece);
         }
@@ -240,22 +249,22 @@ impl Response<'_> {
     }
 }
 
-/// Sends and receives at once, because a store may reject a request without reading its body.
+/// Sends and receives at once, because a server may reject a request without reading its body.
 async fn exchange(
-    sending: impl Future<Output = Result<(), String>>,
-    receiving: impl Future<Output = Result<Head, String>>,
+    sending: impl Future<Output = Result<(), Error>>,
+    receiving: impl Future<Output = Result<Head, Error>>,
     patience: Duration,
-) -> Result<Head, String> {
+) -> Result<Head, Error> {
     enum First {
-        Sent(Result<(), String>),
-        Response(Result<Head, String>),
+        Sent(Result<(), Error>),
+        Response(Result<Head, Error>),
     }
     let (mut sending, mut receiving) = (pin!(sending), pin!(receiving));
     let sent = async { First::Sent(sending.as_mut().await) };
     let first = race(sent, async { First::Response(receiving.as_mut().await) }).await;
     let rejection = match first {
         First::Sent(Ok(())) => {
-            return within(patience, receiving).await.unwrap_or_else(|| Err(timed_out(patience)));
+            return within(patience, receiving).await.unwrap_or(Err(Error::Stalled(patience)));
         }
         First::Sent(Err(reason)) => {
             let head = within(EXPLANATION_TIMEOUT, receiving).await.and_then(Result::ok);
@@ -268,7 +277,7 @@ async fn exchange(
 }
 
 /// Sends the pieces without copying them, in batches that each have their own timeout.
-async fn send_all(stream: &Stream, head: SharedBytes, body: &[SharedBytes]) -> Result<(), String> {
+async fn send_all(stream: &Stream, head: SharedBytes, body: &[SharedBytes]) -> Result<(), Error> {
     let batch_bytes = if stream.is_encrypted() { TLS_SEND_BYTES } else { PLAIN_SEND_BYTES };
     let (mut batch, mut room, mut slice) = (Vec::new(), batch_bytes, Slice::begin());
     for piece in [&head].into_iter().chain(body) {
@@ -287,27 +296,8 @@ async fn send_all(stream: &Stream, head: SharedBytes, body: &[SharedBytes]) -> R
     send_batch(stream, &mut batch).await
 }
 
-async fn send_batch(stream: &Stream, batch: &mut Vec<SharedBytes>) -> Result<(), String> {
+async fn send_batch(stream: &Stream, batch: &mut Vec<SharedBytes>) -> Result<(), Error> {
     let sent = within(STALL_TIMEOUT, stream.send(batch)).await;
-    let sent = sent.ok_or_else(|| timed_out(STALL_TIMEOUT))?;
-    sent.map_err(|error| format!("the connection failed: {error}"))
-}
-
-fn timed_out(timeout: Duration) -> String {
-    format!("the server made no progress for {} s", timeout.as_secs())
-}
-
-fn explain_handshake(error: &io::Error) -> String {
-    use CertificateError::{BadSignature, UnknownIssuer};
-    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    let has_closed = error.kind() == io::ErrorKind::UnexpectedEof;
-    if let Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) = cause {
-        format!(
-            "the server's certificate is not trusted; set {CA_FILE} to the certificate of its CA"
-        )
-    } else if has_closed || matches!(cause, Some(rustls::Error::InvalidMessage(_))) {
-        "the TLS handshake failed; check whether the endpoint needs http:// instead".to_owned()
-    } else {
-        format!("the TLS handshake failed: {error}")
-    }
+    let sent = sent.ok_or(Error::Stalled(STALL_TIMEOUT))?;
+    sent.map_err(Error::Io)
 }

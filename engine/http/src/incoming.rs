@@ -1,5 +1,6 @@
 //! The receiving side of an HTTP/1.1 connection: heads, and bodies in their three framings.
 
+use crate::error::Error;
 use httparse::{EMPTY_HEADER, Status};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -11,18 +12,19 @@ const HEAD_BYTES_MAX: usize = 64 * 1024;
 const HEADERS_MAX: usize = 100;
 const RECEIVE_CHUNK_BYTES: usize = 256 * 1024;
 const SPARE_CHUNKS: usize = 4;
-const MALFORMED: &str =
-    "the response is not valid HTTP; check the scheme and the port of the endpoint";
-const CLOSED: &str = "the connection closed before the response was complete";
 
-pub(crate) type SharedPool = Rc<RefCell<ReceivePool>>;
+/// The receive buffers that the connections of one thread share.
+pub type SharedPool = Rc<RefCell<ReceivePool>>;
 
-pub(crate) fn receive_pool() -> SharedPool {
+/// A pool whose chunks suit large bodies.
+#[must_use]
+pub fn receive_pool() -> SharedPool {
     Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, SPARE_CHUNKS)))
 }
 
 /// Headers with lower-case names.
-pub(crate) struct Headers(Vec<(String, String)>);
+#[derive(Default)]
+pub struct Headers(Vec<(String, String)>);
 
 impl Headers {
     fn of(parsed: &[httparse::Header<'_>]) -> Self {
@@ -32,36 +34,52 @@ impl Headers {
         Self(parsed.iter().map(own).collect())
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    /// The value of the first header with this lower-case name.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(found, _)| found == name).map(|(_, value)| value.trim())
+    }
+
+    /// The values of all headers with this lower-case name.
+    pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(found, _)| found == name).map(|(_, value)| value.trim())
     }
 }
 
 /// What remains of a body.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub enum Framing {
+    /// This number of bytes.
     Length(u64),
+    /// The size line of a chunk is next.
     ChunkHeader,
+    /// This number of bytes of the current chunk, then further chunks.
     ChunkData(u64),
+    /// The trailers after the last chunk.
     Trailers,
+    /// Everything until the server closes the connection.
     UntilClose,
 }
 
 /// The head of a response.
-pub(crate) struct Head {
-    pub(crate) status: u16,
-    pub(crate) headers: Headers,
-    pub(crate) framing: Framing,
-    pub(crate) keeps_alive: bool,
+pub struct Head {
+    /// The status code.
+    pub status: u16,
+    /// The headers.
+    pub headers: Headers,
+    /// The part of the body that has not been read yet.
+    pub framing: Framing,
+    /// Whether the connection is reused once the body has been read.
+    pub keeps_alive: bool,
 }
 
 impl Head {
-    fn new(status: u16, version: Option<u8>, headers: Headers) -> Result<Self, String> {
+    fn new(status: u16, version: Option<u8>, headers: Headers) -> Result<Self, Error> {
         let framing = match (headers.get("transfer-encoding"), headers.get("content-length")) {
             _ if matches!(status, 204 | 304) => Framing::Length(0),
             (Some(coding), _) if coding.eq_ignore_ascii_case("chunked") => Framing::ChunkHeader,
-            (Some(_), _) => return Err(MALFORMED.to_owned()),
-            (None, Some(length)) => Framing::Length(length.parse().map_err(|_| MALFORMED)?),
+            (Some(_), _) => return Err(Error::Malformed),
+            (None, Some(length)) => Framing::Length(length.parse().map_err(|_| Error::Malformed)?),
             (None, None) => Framing::UntilClose,
         };
         let closes = headers
@@ -72,24 +90,60 @@ impl Head {
     }
 }
 
-/// A whole request, as a fake server receives it.
-pub(crate) struct Received {
-    pub(crate) method: String,
-    pub(crate) path: String,
-    pub(crate) query: String,
-    pub(crate) headers: Headers,
-    pub(crate) body: Vec<u8>,
+/// A request as a server receives it.
+pub struct Received {
+    /// The method, such as `GET`.
+    pub method: String,
+    /// The path, still percent-encoded.
+    pub path: String,
+    /// The query without its `?`, still percent-encoded.
+    pub query: String,
+    /// The headers.
+    pub headers: Headers,
+    /// The body. It is empty if only the head was read.
+    pub body: Vec<u8>,
+}
+
+impl Received {
+    /// The request at the start of `bytes` with the length of its head, or `None` while the head is
+    /// incomplete.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Option<(usize, Self)>, Error> {
+        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut headers);
+        let Status::Complete(length) = head.parse(bytes).map_err(parse_error)? else {
+            return Ok(None);
+        };
+        let target = head.path.unwrap_or_default();
+        // A proxy names the host as well (RFC 9112, section 3.2.2).
+        let target = target
+            .strip_prefix("http://")
+            .map_or(target, |named| named.find('/').map_or("/", |at| &named[at..]));
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let [method, path, query] =
+            [head.method.unwrap_or_default(), path, query].map(str::to_owned);
+        let headers = Headers::of(head.headers);
+        Ok(Some((length, Self { method, path, query, headers, body: Vec::new() })))
+    }
+}
+
+fn parse_error(error: httparse::Error) -> Error {
+    match error {
+        httparse::Error::TooManyHeaders => Error::HeadTooLarge,
+        _ => Error::Malformed,
+    }
 }
 
 /// Reads messages from a stream. After an error or a dropped future it must be discarded.
-pub(crate) struct Incoming {
+pub struct Incoming {
     stream: Rc<Stream>,
     buffer: ReceiveBuffer,
     pool: SharedPool,
 }
 
 impl Incoming {
-    pub(crate) fn new(stream: Rc<Stream>, pool: SharedPool) -> Self {
+    /// Starts reading at the next byte of `stream`.
+    #[must_use]
+    pub fn new(stream: Rc<Stream>, pool: SharedPool) -> Self {
         let buffer = ReceiveBuffer::new(&mut pool.borrow_mut());
         Self { stream, buffer, pool }
     }
@@ -101,66 +155,61 @@ impl Incoming {
         is_empty
     }
 
-    async fn receive(&mut self) -> Result<usize, String> {
+    async fn receive(&mut self) -> Result<usize, Error> {
         self.buffer.make_room(0, &mut self.pool.borrow_mut());
         let received = self.stream.receive(&mut self.buffer, 0).await;
-        received.map_err(|error| format!("the connection failed: {error}"))
+        received.map_err(Error::Io)
     }
 
     /// Receives until `parse` recognizes the front of the buffer, and consumes that part.
     async fn parsed<T>(
         &mut self,
-        parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, String>,
-    ) -> Result<T, String> {
+        bytes_max: usize,
+        parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, Error>,
+    ) -> Result<T, Error> {
         loop {
-            if let Some((length, value)) = parse(self.buffer.bytes())? {
+            let bytes = self.buffer.bytes();
+            if let Some((length, value)) = parse(&bytes[..bytes.len().min(bytes_max)])? {
                 self.buffer.take(length);
                 return Ok(value);
             }
-            if self.buffer.bytes().len() > HEAD_BYTES_MAX {
-                return Err(MALFORMED.to_owned());
+            if self.buffer.bytes().len() >= bytes_max {
+                return Err(Error::HeadTooLarge);
             }
             if self.receive().await? == 0 {
-                return Err(CLOSED.to_owned());
+                return Err(Error::Closed);
             }
         }
     }
 
     /// Reads the head of the final response, skipping informational ones.
-    pub(crate) async fn response(&mut self) -> Result<Head, String> {
+    pub(crate) async fn response(&mut self) -> Result<Head, Error> {
         let parse = |bytes: &[u8]| {
             let mut headers = [EMPTY_HEADER; HEADERS_MAX];
             let mut head = httparse::Response::new(&mut headers);
-            let Status::Complete(length) = head.parse(bytes).map_err(|_| MALFORMED)? else {
+            let Status::Complete(length) = head.parse(bytes).map_err(parse_error)? else {
                 return Ok(None);
             };
             let status = head.code.unwrap_or_default();
             Ok(Some((length, Head::new(status, head.version, Headers::of(head.headers))?)))
         };
         loop {
-            let head = self.parsed(parse).await?;
+            let head = self.parsed(HEAD_BYTES_MAX, parse).await?;
             if head.status >= 200 {
                 return Ok(head);
             }
         }
     }
 
-    /// Reads a whole request. Returns `None` if the connection ends first or the request is malformed.
-    pub(crate) async fn request(&mut self) -> Option<Received> {
-        let parse = |bytes: &[u8]| {
-            let mut headers = [EMPTY_HEADER; HEADERS_MAX];
-            let mut head = httparse::Request::new(&mut headers);
-            let Status::Complete(length) = head.parse(bytes).map_err(|_| MALFORMED)? else {
-                return Ok(None);
-            };
-            let target = head.path.unwrap_or_default();
-            let (path, query) = target.split_once('?').unwrap_or((target, ""));
-            let [method, path, query] =
-                [head.method.unwrap_or_default(), path, query].map(str::to_owned);
-            let headers = Headers::of(head.headers);
-            Ok(Some((length, Received { method, path, query, headers, body: Vec::new() })))
-        };
-        let mut request = self.parsed(parse).await.ok()?;
+    /// Reads the head of a request.
+    pub(crate) async fn request_head(&mut self, bytes_max: usize) -> Result<Received, Error> {
+        self.parsed(bytes_max, Received::parse).await
+    }
+
+    /// Reads a whole request, for the fake servers of tests. Returns `None` if the connection ends
+    /// first or the request is malformed.
+    pub async fn request(&mut self) -> Option<Received> {
+        let mut request = self.request_head(HEAD_BYTES_MAX).await.ok()?;
         let length = request.headers.get("content-length").unwrap_or("0");
         let mut framing = Framing::Length(length.parse().ok()?);
         while let Some(piece) = self.piece(&mut framing).await.ok()? {
@@ -173,17 +222,19 @@ impl Incoming {
     pub(crate) async fn piece(
         &mut self,
         framing: &mut Framing,
-    ) -> Result<Option<SharedBytes>, String> {
+    ) -> Result<Option<SharedBytes>, Error> {
         loop {
             *framing = match *framing {
                 Framing::Length(0) => return Ok(None),
-                Framing::ChunkHeader => match chunk_size(&self.line().await?).ok_or(MALFORMED)? {
-                    0 => Framing::Trailers,
-                    size => Framing::ChunkData(size),
-                },
+                Framing::ChunkHeader => {
+                    match chunk_size(&self.line().await?).ok_or(Error::Malformed)? {
+                        0 => Framing::Trailers,
+                        size => Framing::ChunkData(size),
+                    }
+                }
                 Framing::ChunkData(0) => match self.line().await?.is_empty() {
                     true => Framing::ChunkHeader,
-                    false => return Err(MALFORMED.to_owned()),
+                    false => return Err(Error::Malformed),
                 },
                 Framing::Trailers => match self.line().await?.is_empty() {
                     true => Framing::Length(0),
@@ -191,7 +242,7 @@ impl Incoming {
                 },
                 Framing::UntilClose => return self.at_most(u64::MAX).await,
                 Framing::Length(ref mut left) | Framing::ChunkData(ref mut left) => {
-                    let piece = self.at_most(*left).await?.ok_or(CLOSED)?;
+                    let piece = self.at_most(*left).await?.ok_or(Error::Closed)?;
                     *left -= piece.len() as u64;
                     return Ok(Some(piece));
                 }
@@ -216,13 +267,13 @@ impl Incoming {
         &mut self,
         framing: &mut Framing,
         length: usize,
-    ) -> Result<Option<SharedBytes>, String> {
+    ) -> Result<Option<SharedBytes>, Error> {
         if self.buffer.bytes().len() < length {
             match self.stream.receive(&mut self.buffer, length).await {
-                Ok(0) => return Err(CLOSED.to_owned()),
+                Ok(0) => return Err(Error::Closed),
                 Ok(_) if self.buffer.bytes().len() < length => return Ok(None),
                 Ok(_) => {}
-                Err(error) => return Err(format!("the connection failed: {error}")),
+                Err(error) => return Err(Error::Io(error)),
             }
         }
         if let Framing::Length(left) = framing {
@@ -231,7 +282,7 @@ impl Incoming {
         Ok(Some(self.buffer.take(length)))
     }
 
-    async fn at_most(&mut self, bytes: u64) -> Result<Option<SharedBytes>, String> {
+    async fn at_most(&mut self, bytes: u64) -> Result<Option<SharedBytes>, Error> {
         if self.buffer.bytes().is_empty() && self.receive().await? == 0 {
             return Ok(None);
         }
@@ -239,8 +290,8 @@ impl Incoming {
         Ok(Some(self.buffer.take(length as usize)))
     }
 
-    async fn line(&mut self) -> Result<Vec<u8>, String> {
-        self.parsed(|bytes| {
+    async fn line(&mut self) -> Result<Vec<u8>, Error> {
+        self.parsed(HEAD_BYTES_MAX, |bytes| {
             let end = bytes.windows(2).position(|pair| pair == b"\r\n");
             Ok(end.map(|end| (end + 2, bytes[..end].to_vec())))
         })

@@ -1,33 +1,23 @@
-//! HTTP requests to the services beside a cluster: metrics, Prometheus, schema registries and token
-//! endpoints. ureq speaks the protocol on a helper thread.
-//!
-//! In: a URL and a body. Out: the body of a successful response. Never: a secret in an error.
+//! Requests for small documents from the services beside a cluster: metrics, Prometheus, schema
+//! registries and identity providers.
 
-mod tls;
-mod url;
-
-#[cfg(test)]
-mod tests;
-
-pub(crate) use url::{basic, percent_encoded};
-
-use crate::reach::said;
-use runtime::blocking::on_thread;
+use crate::client::{Client, Request};
+use crate::error::{ConnectError, Error};
+use crate::url::{Url, percent_encoded};
+use runtime::buffer::SharedBytes;
 use runtime::{clock, timer};
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
+use transport::describe_error;
 use transport::tls::client_config;
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector as _, TcpConnector};
-use ureq::{Agent, Error};
-use url::Url;
 
-const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The default time for a request with all its retries and redirects.
 const TIMEOUT: Duration = Duration::from_secs(10);
+const USER_AGENT: &str = concat!("weir/", env!("CARGO_PKG_VERSION"));
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 const RETRIES_MAX: u32 = 6;
 const REDIRECTS_MAX: u32 = 10;
@@ -47,7 +37,7 @@ const OAUTH_ERRORS: [&str; 6] = [
 /// As `HttpRequest::send`.
 pub async fn http_get(address: &str, path: &str) -> Result<String, String> {
     let request = HttpRequest::get(address)?.path(path).timeout(Duration::from_secs(5));
-    request.send_with(None).await
+    request.send(None).await
 }
 
 /// A request that is safe to repeat. It follows redirects and retries temporary failures.
@@ -118,20 +108,24 @@ impl HttpRequest {
         Self { timeout, ..self }
     }
 
-    /// For a caller that has its own backoff.
-    pub(crate) fn without_retries(self) -> Self {
+    /// Disables retries, for a caller that has its own backoff.
+    #[must_use]
+    pub fn without_retries(self) -> Self {
         Self { retries_max: 0, ..self }
     }
 
-    pub(crate) fn authorization(self, header: String) -> Self {
+    /// Sets the `Authorization` header.
+    #[must_use]
+    pub fn authorization(self, header: String) -> Self {
         Self { authorization: Some(header), has_secret: true, ..self }
     }
 
-    /// As `send`, with this TLS configuration or else the system's trust store.
-    pub(crate) async fn send_with(
-        mut self,
-        tls: Option<Arc<ClientConfig>>,
-    ) -> Result<String, String> {
+    /// Sends the request and returns the body of the response. For https it uses `tls`, or else the
+    /// system's trust store.
+    ///
+    /// # Errors
+    /// The server is unreachable, too slow, or responds with an error.
+    pub async fn send(mut self, tls: Option<Arc<ClientConfig>>) -> Result<String, String> {
         let until = clock::now() + self.timeout;
         let (mut retries, mut redirects) = (0, 0);
         loop {
@@ -181,34 +175,42 @@ impl HttpRequest {
         tls: Option<&Arc<ClientConfig>>,
         timeout: Duration,
     ) -> Result<Result<Response, Error>, String> {
-        let system = || client_config(&BTreeMap::new());
-        let tls = self.url.is_tls().then(|| tls.cloned().map_or_else(system, Ok)).transpose()?;
-        let config = Agent::config_builder()
-            .timeout_global(Some(timeout))
-            .http_status_as_error(false)
-            .max_redirects(0)
-            .proxy(None)
-            .user_agent(concat!("weir/", env!("CARGO_PKG_VERSION")));
-        let connector = TcpConnector::default().chain(tls::TlsConnector(tls));
-        let agent = Agent::with_parts(config.build(), connector, DefaultResolver::default());
-        let mut request = ureq::http::Request::builder().uri(self.url.uri()?);
-        if let Some(authorization) = &self.authorization {
-            request = request.header("Authorization", authorization);
-        }
-        let body = self.body.clone();
-        let exchange = move || {
-            read(match body {
-                None => agent.run(request.body(())?),
-                Some((content_type, body)) => {
-                    let request = request.method("POST").header("Accept", "application/json");
-                    agent.run(request.header("Content-Type", content_type).body(body)?)
-                }
-            }?)
+        self.url.check_target()?;
+        let tls = match tls {
+            Some(tls) => Ok(Arc::clone(tls)),
+            None if self.url.is_tls => Ok(client_config(&BTreeMap::new())?),
+            None => Err("the URL does not use TLS".to_owned()),
         };
-        on_thread("http", timeout, exchange)
-            .await
-            .map_err(|error| error.to_string())?
-            .ok_or_else(|| self.timed_out())
+        let mut client = Client::new(self.url.clone(), tls);
+        client.stall_timeout = self.timeout;
+        let exchange = Box::pin(self.exchange(&client));
+        timer::within(timeout, exchange).await.ok_or_else(|| self.timed_out())
+    }
+
+    async fn exchange(&self, client: &Client) -> Result<Response, Error> {
+        let mut headers = vec![("user-agent", USER_AGENT.to_owned())];
+        headers.extend(self.authorization.clone().map(|value| ("authorization", value)));
+        let (method, accepted, body) = match &self.body {
+            None => ("GET", "*/*", Vec::new()),
+            Some((content_type, body)) => {
+                headers.push(("content-type", (*content_type).to_owned()));
+                ("POST", "application/json", vec![SharedBytes::copy_of(body.as_bytes())])
+            }
+        };
+        headers.push(("accept", accepted.to_owned()));
+        let target = &self.url.target();
+        let request = Request { method, target, headers: &headers, body: &body, may_reuse: false };
+        let mut response = client.send(&request).await?;
+        let (body, head) = (response.body(RESPONSE_BYTES_MAX).await, &response.head);
+        // The status of an error response is worth reporting even if its body is truncated.
+        let body = if head.status < 300 { body? } else { body.unwrap_or_default() };
+        let seconds = head.headers.get("retry-after").and_then(|text| text.parse::<u16>().ok());
+        Ok(Response {
+            status: head.status,
+            location: head.headers.get("location").map(str::to_owned),
+            retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
+            body: String::from_utf8_lossy(&body).into_owned(),
+        })
     }
 
     fn timed_out(&self) -> String {
@@ -217,13 +219,13 @@ impl HttpRequest {
 
     fn describe_error(&self, error: Error) -> String {
         match error {
-            Error::Io(error) => said(&error),
-            Error::Timeout(_) => self.timed_out(),
-            Error::HostNotFound => "the host name resolves to no address".to_owned(),
-            Error::ConnectionFailed => "the connection failed".to_owned(),
-            Error::Tls(why) => format!("TLS: {why}"),
-            Error::BodyExceedsLimit(_) => "the response is too large".to_owned(),
-            _ => "the response is not valid HTTP".to_owned(),
+            Error::Io(error) | Error::Connect(_, ConnectError::Handshake(error)) => {
+                describe_error(&error)
+            }
+            // The caller names the server.
+            Error::Connect(_, cause) => cause.to_string(),
+            Error::Stalled(_) => self.timed_out(),
+            error => error.to_string(),
         }
     }
 
@@ -240,24 +242,14 @@ impl HttpRequest {
     }
 }
 
-fn read(mut response: ureq::http::Response<ureq::Body>) -> Result<Response, Error> {
-    let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
-    let location = header("Location");
-    let seconds = header("Retry-After").and_then(|text| text.parse::<u16>().ok());
-    let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec();
-    // The status of an error response is worth reporting even if its body is truncated.
-    let body = if response.status().is_success() { body? } else { body.unwrap_or_default() };
-    Ok(Response {
-        status: response.status().as_u16(),
-        location,
-        retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
-        body: String::from_utf8_lossy(&body).into_owned(),
-    })
-}
-
-/// Whether an established connection broke, as it does when a server or a proxy restarts.
+/// Whether a connection broke or hung, as it does when a server or a proxy restarts.
 fn is_interrupted(error: &Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let Error::Io(error) = error else { return false };
-    matches!(error.kind(), ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof)
+    match error {
+        Error::Closed | Error::Connect(_, ConnectError::TimedOut(_)) => true,
+        Error::Io(error) | Error::Connect(_, ConnectError::Handshake(error)) => {
+            matches!(error.kind(), ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof)
+        }
+        _ => false,
+    }
 }

@@ -1,0 +1,66 @@
+//! The reasons why an HTTP exchange fails.
+
+use std::time::Duration;
+use std::{fmt, io};
+
+/// A failed exchange. The connection cannot be used again.
+#[derive(Debug)]
+pub enum Error {
+    /// No connection to the server with this scheme and authority could be established.
+    Connect(String, ConnectError),
+    /// An established connection failed.
+    Io(io::Error),
+    /// The peer closed the connection in the middle of a message.
+    Closed,
+    /// The peer's bytes are not HTTP/1.
+    Malformed,
+    /// The head of a message has too many bytes or headers.
+    HeadTooLarge,
+    /// The body exceeds this number of bytes.
+    BodyTooLarge(usize),
+    /// The server neither sent nor received anything for this time.
+    Stalled(Duration),
+}
+
+/// The step at which the last attempt to connect failed.
+#[derive(Debug)]
+pub enum ConnectError {
+    /// The lookup or the TCP connection failed.
+    Unreachable(io::Error),
+    /// The server did not complete the connection within this time.
+    TimedOut(Duration),
+    /// The TLS configuration or the host name is unusable.
+    TlsSettings(String),
+    /// The TLS handshake failed.
+    Handshake(io::Error),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Connect(server, cause) => write!(out, "cannot connect to {server}: {cause}"),
+            Self::Io(error) => write!(out, "the connection failed: {error}"),
+            Self::Closed => out.write_str("the connection closed before the response was complete"),
+            Self::Malformed | Self::HeadTooLarge => out.write_str(
+                "the response is not valid HTTP; check the scheme and the port of the endpoint",
+            ),
+            Self::BodyTooLarge(bytes) => write!(out, "the response exceeds {bytes} bytes"),
+            Self::Stalled(time) => {
+                write!(out, "the server made no progress for {} s", time.as_secs())
+            }
+        }
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreachable(error) => error.fmt(out),
+            Self::TimedOut(time) => Error::Stalled(*time).fmt(out),
+            Self::TlsSettings(why) => out.write_str(why),
+            Self::Handshake(error) => write!(out, "the TLS handshake failed: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}

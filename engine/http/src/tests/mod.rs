@@ -1,0 +1,4 @@
+//! Tests of the client and the server.
+
+mod requests;
+mod simulated;
