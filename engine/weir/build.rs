@@ -1,4 +1,5 @@
 //! Embeds the commit that the programs are built from, for `--version` and for loadgen's results.
+#![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -155,8 +155,7 @@ impl Cli {
 }
 
 #[cfg(test)]
-#[path = "../../engine/weir/tests/common/reference_page.rs"]
-mod reference_page;
+use testkit::reference_page;
 
 #[test]
 fn the_reference_page_is_current() {

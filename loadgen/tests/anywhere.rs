@@ -3,14 +3,11 @@
 
 #[allow(dead_code)]
 mod common;
-#[allow(dead_code)]
-#[path = "../../engine/weir/tests/common/seccomp.rs"]
-mod seccomp;
 
 use common::{OwnBroker, loadgen, program, result, temporary, words};
 use runtime::left_memory::LeftMemory;
-use seccomp::Filter;
 use std::path::Path;
+use testkit::seccomp::Filter;
 
 const SHORT_RUN: &str = "--rate 2000 --partitions 4 --duration 1s --warmup 0s --quiet";
 

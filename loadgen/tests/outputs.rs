@@ -7,7 +7,7 @@ use runtime::fs::TemporaryDir;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener};
 use std::path::Path;
-use std::process::Command;
+use testkit::Command;
 
 /// The secret, which replaces `MARK` in arguments and input files.
 const SECRET: &str = "Zq7Planted9Xv4Kw";

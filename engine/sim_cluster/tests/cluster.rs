@@ -1,5 +1,5 @@
 //! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster` runs a longer one.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![allow(clippy::disallowed_methods)]
 
 #[path = "cluster/upgrade.rs"]
 mod upgrade;

@@ -1,6 +1,7 @@
 //! A server that only answers: it speaks just enough Kafka for producers and keeps nothing. What
 //! loadgen does against it is loadgen's own limit; and it can be told to stall, so that loadgen's
 //! honesty is seen with a delay that is known exactly.
+#![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use runtime::buffer::{ChunkPool, SharedBytes};
 use runtime::clock::{self, Nanos};

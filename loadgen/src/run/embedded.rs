@@ -1,4 +1,5 @@
 //! The embedded cluster: child processes of this very program, with a temporary directory.
+#![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use crate::exit::Failure;
 use crate::options::args::Args;

@@ -1,4 +1,5 @@
 //! Describes the machine from /proc and /sys.
+#![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use crate::options::io;
 use crate::verdict::result::Environment;

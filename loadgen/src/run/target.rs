@@ -1,5 +1,6 @@
 //! The cluster under load: one of the user's, or an embedded broker; what it uses, and what faults do
 //! to it.
+#![expect(clippy::disallowed_types, reason = "the child process needs the user's environment")]
 
 use crate::exit::Failure;
 use crate::options::args::Args;

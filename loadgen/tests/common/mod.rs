@@ -3,7 +3,8 @@
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
+use testkit::Command;
 
 /// Where records go. These tests time the generator, and a disk that stalls has no part in that: memory, if there is much.
 fn place() -> PathBuf {

@@ -1,5 +1,5 @@
 //! The program as its users run it: an embedded broker, exit codes, what it writes, what it notices.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![allow(clippy::disallowed_methods)]
 
 mod clients;
 #[path = "../common/mod.rs"]
@@ -11,14 +11,16 @@ mod reports;
 use common::{OwnBroker, listening, loadgen, result, temporary, words};
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// Nobody listens there, and nobody is given it who asks for any port: one that was only just free
 /// may be another test's a moment later.
 const CLOSED: &str = "127.0.0.1:1";
 
 /// Tests that take all of it, or that time closely, run alone.
+#[expect(clippy::disallowed_types, reason = "the tests share the machine")]
 static MACHINE: std::sync::RwLock<()> = std::sync::RwLock::new(());
 
 fn signal(pid: u32, name: &str) {

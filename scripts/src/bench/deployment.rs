@@ -4,11 +4,12 @@ use crate::bench::measure::{cpu_s, proc_field};
 use crate::compat::security::certificates;
 use crate::support::kafka;
 use crate::support::server_process::{PARTITIONS, Server, spawn};
-use crate::support::steps::{self, Done, free_address, program, top, write};
+use crate::support::steps::{self, Done, program, top, write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::Command;
+use testkit::free_address;
 
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -58,7 +59,7 @@ impl Deployment {
         write(&home.join("tls.properties"), &trust)?;
         certificates(&home)?;
         let free = |_| {
-            let (plaintext, tls, controller) = (free_address()?, free_address()?, free_address()?);
+            let (plaintext, tls, controller) = (free_address(), free_address(), free_address());
             Ok(Addresses { plaintext, tls, controller })
         };
         let all = (0..count).map(free).collect::<Result<Vec<_>, String>>()?;

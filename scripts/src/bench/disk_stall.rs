@@ -3,9 +3,10 @@
 use crate::bench::measure::{WEIR_ARGS, loadgen_result, number, with_server};
 use crate::support::steps::{Done, program, top, works};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use testkit::Command;
 
 const LOAD: &str = "--rate 100k --partitions 12 --warmup 2s --duration 20s";
 const ONE_PARTITION: &str =

@@ -3,7 +3,7 @@
 
 use crate::bench::measure::{loadgen_result, median, number, with_server, with_weir};
 use crate::support::steps::{Done, program};
-use std::process::Command;
+use testkit::Command;
 
 /// A reader from memory.
 struct Row {

@@ -2,7 +2,8 @@
 
 use crate::support::steps::{self, Done, top};
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// What `weir` is started with.
 pub(crate) const WEIR_ARGS: [&str; 3] = ["serve", "--listen", "127.0.0.1:0"];

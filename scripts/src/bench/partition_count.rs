@@ -5,8 +5,9 @@ use crate::bench::measure::{loadgen_result, median, number, with_weir};
 use crate::support::steps::{Done, program};
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
+use testkit::Command;
 
 const PARTITIONS: [&str; 4] = ["12", "100", "1000", "10000"];
 const IDLE_PARTITIONS: u64 = 10_000;

@@ -7,7 +7,8 @@ use inferno::collapse::perf::{Folder, Options as FoldOptions};
 use inferno::flamegraph::{Options as GraphOptions, from_lines};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// A load of loadgen, and settings of the broker.
 struct Scenario {

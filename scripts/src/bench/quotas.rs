@@ -4,13 +4,15 @@
 use crate::bench::measure::{loadgen_result, number, with_weir};
 use crate::bench::spread::Spread;
 use crate::support::server_process;
-use crate::support::steps::{self, Done, free_address, program, top};
+use crate::support::steps::{self, Done, program, top};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
+use testkit::Command;
+use testkit::free_address;
 
 /// Quotas that the load of the CPU measurements stays far below.
 const GENEROUS: [(&str, f64); 3] =
@@ -164,7 +166,7 @@ fn phase_cost(pid: u32, metrics: &str) -> Result<f64, String> {
 
 /// Switches the quotas on and off under one steady load, so that drift affects both sides alike.
 fn alternating_phases(plan: &Plan) -> Done {
-    let (metrics, mut ratios) = (free_address()?, Vec::new());
+    let (metrics, mut ratios) = (free_address(), Vec::new());
     let settings = ["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms", "0"];
     with_weir(&settings, |address, pid, home| {
         let mut command = Command::new(program("loadgen"));

@@ -6,7 +6,8 @@ use crate::compat::suites::librdkafka_source;
 use crate::support::steps::{self, Done, top};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+use testkit::Command;
 
 /// Records of a cost run: enough that starting up does not count.
 const RECORDS: u64 = 5_000_000;

@@ -6,7 +6,8 @@ use crate::support::source_edits::{self, copy_checkout};
 use crate::support::steps::{self, Done, top, works};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 const BASELINE: &str = "benches/baseline.toml";
 const UPDATE: &str = "cargo xtask bench --update";

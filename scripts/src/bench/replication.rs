@@ -6,8 +6,9 @@ use crate::bench::weir_cluster::Three;
 use crate::support::server_process::empty_home;
 use crate::support::steps::{Done, program};
 use serde_json::{Value, json};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
+use testkit::Command;
 
 const BULK: &str = "--rate 60k --partitions 1 --producers 1 --consumers 0 --acks all --batch-size 1000000 --linger-ms 10 \
                     --warmup 0s --duration 20s --keep-topic";

@@ -23,7 +23,8 @@ use crate::bench::tiered;
 use crate::support::steps::{self, Done, top};
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+use testkit::Command;
 
 /// One side of a comparison: how to start its server.
 struct Side {

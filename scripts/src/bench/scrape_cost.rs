@@ -1,11 +1,12 @@
 //! Measures the CPU time of a scrape with 10,000 partitions, and what scrapes add to the default load.
 
 use crate::bench::measure::{loadgen_result, median, number, with_weir};
-use crate::support::steps::{self, Done, free_address, program};
+use crate::support::steps::{self, Done, program};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
+use testkit::free_address;
 
 const PARTITIONS: usize = 10_000;
 const SCRAPES: u32 = 20;
@@ -53,7 +54,7 @@ fn cpu_ms(pid: u32) -> Result<[f64; 2], String> {
 }
 
 fn many_partitions() -> Done {
-    let metrics = free_address()?;
+    let metrics = free_address();
     with_weir(&["--weir.metrics.listen", &metrics], |address, pid, _| {
         for command in [
             format!("topic create many --partitions {PARTITIONS} -b {address}"),
@@ -81,7 +82,7 @@ fn many_partitions() -> Done {
 }
 
 fn cost(is_scraped: bool) -> Result<f64, String> {
-    let (metrics, mut found) = (free_address()?, 0.0);
+    let (metrics, mut found) = (free_address(), 0.0);
     let settings = ["--weir.metrics.listen", &metrics];
     with_weir(if is_scraped { &settings } else { &[] }, |address, pid, home| {
         let is_over = AtomicBool::new(!is_scraped);

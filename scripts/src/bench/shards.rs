@@ -3,7 +3,8 @@
 
 use crate::bench::measure::{median, number};
 use crate::support::steps::{Done, program, top};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// As fast as it goes, nobody sleeps and CPU per record is what bounds a core; at a fixed rate threads sleep
 /// and are woken, which costs more and bounds nothing.

@@ -6,7 +6,8 @@ use crate::bench::spread::Spread;
 use crate::support::server_process::empty_home;
 use crate::support::steps::{self, Done, program};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// The record size and the index of each compared entry of `ceilings` in `selftest.json`.
 const CEILINGS: [(u32, usize); 2] = [(100, 0), (1024, 2)];

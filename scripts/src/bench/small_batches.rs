@@ -2,9 +2,10 @@
 //! each shard advertised as a broker, with and without consumers.
 
 use crate::bench::measure::{loadgen_result, median, number, with_server, with_weir};
-use crate::support::steps::{Done, free_address, program, top};
+use crate::support::steps::{Done, program, top};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use testkit::free_address;
 
 /// Batches of about 15 records.
 const LOAD: &str =
@@ -42,7 +43,7 @@ pub(crate) fn run(rounds: usize) -> Done {
 fn run_with(acks: &str, rounds: usize) -> Done {
     let mut costs: [Vec<f64>; ROWS.len()] = Default::default();
     let mut counts: [[Vec<f64>; COUNTED.len()]; ROWS.len()] = Default::default();
-    let metrics = free_address()?;
+    let metrics = free_address();
     for round in 0..rounds.max(1) {
         let mut order: Vec<usize> = (0..ROWS.len()).collect();
         if round % 2 == 1 {

@@ -1,9 +1,11 @@
 //! Installs and starts tansu, a Kafka-compatible broker in Rust, as a comparator.
 
 use crate::support::server_process::{PARTITIONS, empty_home, with_started};
-use crate::support::steps::{self, Done, free_address, top};
+use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
+use testkit::free_address;
 
 /// What is built.
 pub(crate) const VERSION: &str = "0.6.0";
@@ -35,7 +37,7 @@ pub(crate) fn with_broker(
     body: impl FnOnce(&str, u32, &Path) -> Done,
 ) -> Done {
     let home = empty_home()?;
-    let listen = free_address()?;
+    let listen = free_address();
     let mut server = Command::new(program);
     server
         .args(["broker", "--silent", "--storage-engine", storage])

@@ -7,8 +7,9 @@ use crate::support::server_process::PARTITIONS;
 use crate::support::steps::{self, Done};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
+use testkit::Command;
 
 /// One comparison. Both sides get the same load.
 struct Load {

@@ -2,9 +2,10 @@
 
 use crate::bench::measure::cpu_s;
 use crate::support::server_process::{Server, empty_home, start};
-use crate::support::steps::{free_address, program};
+use crate::support::steps::program;
 use std::path::PathBuf;
-use std::process::Command;
+use testkit::Command;
+use testkit::free_address;
 
 /// Their ids are 0 to 2.
 pub(crate) struct Three {
@@ -23,7 +24,7 @@ impl Three {
 
     /// Starts the nodes with these additional flags.
     pub(crate) fn start_with(flags: &[String]) -> Result<Self, String> {
-        let mut addresses = (0..6).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
+        let mut addresses = (0..6).map(|_| free_address()).collect::<Vec<_>>();
         let controllers = addresses.split_off(3);
         let servers = addresses.join(",");
         let mut three = Self { nodes: Vec::new(), servers, home: empty_home()?, controllers };

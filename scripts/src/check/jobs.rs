@@ -4,9 +4,10 @@ use crate::support::seccomp;
 use crate::support::steps::{self, top};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// A job that runs for this long is considered hung. No job is expected to come close to it.
 const HUNG_AFTER: Duration = Duration::from_secs(20 * 60);

@@ -6,8 +6,9 @@ use crate::support::source_edits::{self, Edit, copy_checkout};
 use crate::support::steps::{Done, top};
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// The rigs, of which each is a test of `package_of` it.
 pub(crate) const RIGS: [&str; 9] = [

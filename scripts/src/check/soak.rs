@@ -7,9 +7,10 @@ use crate::support::steps::{self, Done, top};
 use std::fmt::Write as _;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// Each record is written once, read by two groups, and deleted soon.
 const STREAM: &str = "--topic stream --rate 4k --partitions 12 --producers 4 --consumers 3 --groups 2 \

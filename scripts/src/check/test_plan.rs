@@ -4,7 +4,8 @@ use crate::check::jobs::Job;
 use crate::check::mutants;
 use crate::support::steps::top;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// Modules of the `process` binary that the gate also runs on the epoll back end.
 const ON_EPOLL: [&str; 10] = [

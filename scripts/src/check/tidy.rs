@@ -11,6 +11,7 @@ use std::fs;
 const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/model", &[]),
     ("engine/transcript", &[]),
+    ("engine/testing/testkit", &[]),
     ("engine/runtime", &[]),
     ("engine/wire", &["model"]),
     ("engine/properties", &[]),
@@ -89,12 +90,18 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ),
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
     ("benches", &["model", "runtime", "wire", "client", "storage", "partition", "broker"]),
-    ("scripts", &[]),
+    ("scripts", &["testkit"]),
 ];
 
 /// Crates whose messages only developers read.
-const DEVELOPMENT_CRATES: [&str; 5] =
-    ["engine/sim", "engine/sim_cluster", "engine/transcript", "benches", "scripts"];
+const DEVELOPMENT_CRATES: [&str; 6] = [
+    "engine/testing/testkit",
+    "engine/sim",
+    "engine/sim_cluster",
+    "engine/transcript",
+    "benches",
+    "scripts",
+];
 
 /// Files that are longer for a reason; others may not grow past `LINES_MAX`.
 const LINES_MAX: usize = 1000;

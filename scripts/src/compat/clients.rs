@@ -6,7 +6,8 @@ use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top, works};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+use testkit::Command;
 
 struct Client {
     name: &'static str,

@@ -3,16 +3,18 @@
 
 use crate::compat::java_suites::{Jvm, Killed, each, empty};
 use crate::support::kafka;
-use crate::support::steps::{self, Done, free_address, top, works};
+use crate::support::steps::{self, Done, top, works};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::Command;
+use testkit::free_address;
 
 /// For Java 17 and Connect 4.
 const DEBEZIUM: &str = "3.6.1.Final";
@@ -41,7 +43,7 @@ impl Postgres {
         let bin = Self::programs()?;
         let dir = std::env::temp_dir().join(format!("weir-connect-{}", std::process::id()));
         empty(&dir)?;
-        let address = free_address()?;
+        let address = free_address();
         let port = address.rsplit_once(':').expect("host:port").1.to_owned();
         let postgres = Self { bin, dir, port };
         if Self::is_root() {
@@ -359,7 +361,7 @@ pub(crate) fn run(home: &Path, data: &Path, only: &str) -> Result<BTreeMap<Strin
             amounts: (1..=ROWS_BEFORE as u64).map(|id| (id, vec![0])).collect(),
         };
         for worker in WORKERS {
-            run.start_worker(worker, &free_address()?)?;
+            run.start_worker(worker, &free_address())?;
         }
         let text = "org.apache.kafka.connect.storage.StringConverter";
         let file = work.join("lines.txt").display().to_string();

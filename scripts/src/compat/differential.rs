@@ -33,7 +33,7 @@ super.users=User:ANONYMOUS
 pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
     println!("==> differential, seed {seed}, {runs} requests");
     let libs = kafka::libs_of(kafka::NEWEST)?;
-    let some = steps::free_address()?;
+    let some = testkit::free_address();
     let settings = match rights {
         true => format!("{SETTINGS}{}", RIGHTS.replace("$SOME", &some)),
         false => SETTINGS.to_owned(),

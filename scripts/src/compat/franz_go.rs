@@ -5,7 +5,8 @@ use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
 use crate::support::steps;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// The prefix of the tests that skip themselves without a SCRAM listener.
 const SCRAM_TESTS: &str = "TestSCRAMAuth";

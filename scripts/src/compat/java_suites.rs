@@ -7,9 +7,10 @@ use crate::support::steps::{self, Done, top, works};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// Of Kafka's own, beside its broker: artifact and classifier.
 const JARS: [(&str, &str); 5] = [

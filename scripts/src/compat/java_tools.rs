@@ -3,14 +3,16 @@
 
 use crate::compat::clients::Broker;
 use crate::support::kafka;
-use crate::support::steps::{free_address, top};
+use crate::support::steps::top;
 use regex_lite::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
+use testkit::Command;
+use testkit::free_address;
 
 const CASES: &str = "engine/weir/tests/compat/java_tools.tsv";
 /// A command that takes longer hangs.
@@ -177,7 +179,7 @@ fn ask_all(
 }
 
 fn start_kraft_node(data: &Path) -> Result<Broker, String> {
-    let (client, controller) = (free_address()?, free_address()?);
+    let (client, controller) = (free_address(), free_address());
     let listeners = format!("--listeners=PLAINTEXT://{client},CONTROLLER://{controller}");
     let voters = format!("--controller.quorum.voters=1@{controller}");
     Broker::start_release(

@@ -3,7 +3,7 @@
 use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
 use crate::support::steps::{self, Done};
 use std::path::Path;
-use std::process::Command;
+use testkit::Command;
 
 /// The variables through which the TLS test finds the client's credentials in each format.
 const CREDENTIAL_FILES: [(&str, &str); 7] = [

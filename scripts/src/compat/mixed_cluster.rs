@@ -7,8 +7,9 @@ use crate::compat::franz_go;
 use crate::support::kafka;
 use crate::support::python::install_python;
 use crate::support::server_process::empty_home;
-use crate::support::steps::{self, Done, free_address, top};
+use crate::support::steps::{self, Done, top};
 use std::path::Path;
+use testkit::free_address;
 
 /// Brokers that a short run kills and starts again.
 pub(crate) const KILLS: u32 = 5;
@@ -102,8 +103,8 @@ pub(crate) fn run_under_weir() -> Done {
     println!("==> Apache Kafka {} and Weir under controllers of Weir", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?;
     let home = empty_home()?;
-    let listen = free_address()?;
-    let controllers = [free_address()?, free_address()?, free_address()?].join(",");
+    let listen = free_address();
+    let controllers = [free_address(), free_address(), free_address()].join(",");
     let properties = format!(
         "process.roles=broker\nnode.id=1\ncontroller.quorum.bootstrap.servers={controllers}\n\
          controller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://{listen}\n\

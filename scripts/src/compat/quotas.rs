@@ -4,9 +4,10 @@
 use crate::support::kafka;
 use crate::support::python::install_python;
 use crate::support::server_process::with_started;
-use crate::support::steps::{self, Done, free_address, top};
+use crate::support::steps::{self, Done, top};
 use std::path::Path;
-use std::process::Command;
+use testkit::Command;
+use testkit::free_address;
 
 const SCRIPT: &str = "engine/weir/tests/compat/quotas.py";
 /// The users that the script authenticates as, and their password.
@@ -40,8 +41,7 @@ pub(crate) fn run(programs: Option<&Path>) -> Done {
     }
     let weir = programs.map_or_else(|| top().join("target/debug"), Path::to_owned).join("weir");
     let libs = kafka::libs_of(kafka::NEWEST)?;
-    let [kafka_sasl, weir_plaintext, weir_sasl] =
-        [free_address()?, free_address()?, free_address()?];
+    let [kafka_sasl, weir_plaintext, weir_sasl] = [free_address(), free_address(), free_address()];
     let kafka_settings = settings("$LISTEN", &kafka_sasl, ",CONTROLLER://$CONTROLLER");
     kafka::with_broker(&libs, &kafka_settings, |kafka_plaintext, _, kafka_home| {
         let home = kafka_home.join("weir");

@@ -2,11 +2,12 @@
 
 use crate::compat::security;
 use crate::support::server_process::Server;
-use crate::support::steps::{self, Done, free_address};
+use crate::support::steps::{self, Done};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::Command;
+use testkit::free_address;
 
 /// The PLAIN and SCRAM user, whose credentials rskafka's tests dictate. It is not a super user.
 pub(crate) const USER: &str = "admin";
@@ -65,7 +66,7 @@ impl SecuredCluster {
             .and_then(|()| std::fs::write(directory.join("password"), PASSWORD))
             .map_err(|error| format!("{}: {error}", directory.display()))?;
         security::certificates(&directory)?;
-        let allocate = |_| LISTENERS.iter().map(|(name, _)| Ok((*name, free_address()?))).collect();
+        let allocate = |_| LISTENERS.iter().map(|(name, _)| Ok((*name, free_address()))).collect();
         let addresses = (0..NODES).map(allocate).collect::<Result<_, String>>()?;
         let mut cluster = Self { directory, addresses, nodes: Vec::new() };
         for id in 0..NODES {

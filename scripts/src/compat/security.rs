@@ -1,10 +1,12 @@
 //! `compat secure`: loadgen and `weir` as clients of Apache Kafka with TLS, SASL and ACLs, and of Weir with the same settings.
 
 use crate::support::kafka;
-use crate::support::steps::{self, Done, free_address, top, works};
+use crate::support::steps::{self, Done, top, works};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
+use testkit::Command;
+use testkit::free_address;
 
 /// What loadgen is asked for beside a rate.
 const PLAIN_LOAD: &str = "--enable-idempotence";
@@ -86,7 +88,7 @@ struct Listeners {
 
 impl Listeners {
     fn free() -> Result<Self, String> {
-        Ok(Self { tls: free_address()?, sasl: free_address()?, open: free_address()? })
+        Ok(Self { tls: free_address(), sasl: free_address(), open: free_address() })
     }
 
     fn put_in(&self, home: &Path, settings: &str) -> String {

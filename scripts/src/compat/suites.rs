@@ -15,11 +15,13 @@ use crate::compat::security;
 use crate::compat::shadow;
 use crate::support::kafka;
 use crate::support::python::install_python;
-use crate::support::steps::{self, Done, free_address, top, works};
+use crate::support::steps::{self, Done, top, works};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Instant;
+use testkit::Command;
+use testkit::free_address;
 
 const LIST: &str = "engine/weir/tests/compat/suites.toml";
 
@@ -455,7 +457,7 @@ fn kafka_python(
             .and_then(|()| std::fs::create_dir_all(source.join("servers/4.1.0/resources")))
             .map_err(|error| format!("{}: {error}", source.display()))?;
     }
-    let listen = free_address()?;
+    let listen = free_address();
     let args = [
         "--node.id=0",
         "--num.partitions=4",

@@ -2,7 +2,8 @@
 
 use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// Each file of `deploy/debian` that is copied unchanged, and its place in the package.
 const FILES: [(&str, &str); 7] = [

@@ -6,7 +6,8 @@ use crate::release::dist::{self, PROGRAMS, text};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done, top};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// The README's command, with a shorter measurement.
 const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";

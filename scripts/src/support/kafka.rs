@@ -2,9 +2,11 @@
 
 use crate::support::install;
 use crate::support::server_process::{PARTITIONS, empty_home, with_started};
-use crate::support::steps::{self, Done, free_address, top};
+use crate::support::steps::{self, Done, top};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
+use testkit::free_address;
 
 /// Whose answers Weir's are compared with. Its broker needs Java 17.
 pub(crate) const VERSION: &str = "4.1.0";
@@ -108,7 +110,7 @@ pub(crate) fn with_broker_of(
     body: impl FnOnce(&str, u32, &Path) -> Done,
 ) -> Done {
     let home = empty_home()?;
-    let [listen, controller] = [free_address()?, free_address()?];
+    let [listen, controller] = [free_address(), free_address()];
     let properties = format!(
         "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@{controller}\n\
          listeners=PLAINTEXT://{listen},CONTROLLER://{controller}\n\

@@ -1,30 +1,16 @@
 //! Starts programs under a seccomp filter that denies io_uring, as Docker's default profile does.
 
 use crate::support::steps::Done;
-use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 use std::ffi::OsString;
-use std::process::{Child, Command};
+use std::process::Child;
+use testkit::Command;
+use testkit::seccomp::Filter;
 
-/// io_uring_setup, io_uring_enter and io_uring_register have these numbers on every architecture
-/// that the filter library supports.
-const IO_URING_CALLS: [i64; 3] = [425, 426, 427];
-const EPERM: u32 = 1;
-
-/// Spawns `command`. A filter cannot be removed, so a short-lived thread installs it and the child
-/// inherits it from that thread.
+/// Spawns `command` under the filter.
 pub(crate) fn spawn_without_io_uring(command: &mut Command) -> Result<Child, String> {
-    let spawn = || {
-        install().map_err(|error| format!("cannot install a seccomp filter: {error}"))?;
-        command.spawn().map_err(|error| format!("{}: {error}", command.get_program().display()))
-    };
-    std::thread::scope(|scope| scope.spawn(spawn).join().expect("the thread does not panic"))
-}
-
-fn install() -> Result<(), Box<dyn std::error::Error>> {
-    let rules = IO_URING_CALLS.into_iter().map(|call| (call, Vec::new())).collect();
-    let (allow, deny) = (SeccompAction::Allow, SeccompAction::Errno(EPERM));
-    let filter = SeccompFilter::new(rules, allow, deny, std::env::consts::ARCH.try_into()?)?;
-    Ok(seccompiler::apply_filter(&BpfProgram::try_from(filter)?)?)
+    let spawned = Filter::Docker.try_apply_to(|| command.spawn());
+    let spawned = spawned.map_err(|error| format!("cannot install a seccomp filter: {error}"))?;
+    spawned.map_err(|error| format!("{}: {error}", command.get_program().display()))
 }
 
 /// Checks that this machine can install the filter.

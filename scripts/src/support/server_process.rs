@@ -3,8 +3,9 @@
 use crate::support::steps::{Done, top};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+use testkit::Command;
 
 /// Of a topic that is made by being written to.
 pub(crate) const PARTITIONS: &str = "12";

@@ -4,7 +4,7 @@ use crate::check::mutant_switches::{body_around, with_switches};
 use crate::support::steps::{Done, top};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use testkit::Command;
 
 /// One text that is replaced, as a list of them tells it.
 pub(crate) struct Edit {

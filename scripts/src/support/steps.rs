@@ -1,9 +1,9 @@
-//! Runs commands, reports their progress, and finds files and free ports.
+//! Runs commands, reports their progress, and finds files.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::process::Stdio;
 use std::time::Instant;
+use testkit::Command;
 
 pub(crate) type Done = Result<(), String>;
 
@@ -149,15 +149,4 @@ pub(crate) fn files_ending(dir: &Path, wanted: &str) -> Vec<PathBuf> {
     }
     found.sort();
     found
-}
-
-/// Where a program that is started later can listen; another port each time. It is below those that the kernel gives to
-/// connections, one of which could take it first.
-pub(crate) fn free_address() -> Result<String, String> {
-    const PORTS: std::ops::Range<u32> = 15_000..20_000;
-    static TRIED: AtomicU32 = AtomicU32::new(0);
-    let next = || std::process::id() % 100 * 50 + TRIED.fetch_add(1, Relaxed);
-    let any = |_| format!("127.0.0.1:{}", PORTS.start + next() % PORTS.len() as u32);
-    let free = PORTS.map(any).find(|address| std::net::TcpListener::bind(address).is_ok());
-    free.ok_or_else(|| format!("no port of {PORTS:?} is free"))
 }

@@ -9,7 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 use runtime::fs::TemporaryDir;
 use rustls::{CipherSuite, ClientConnection, Connection, ServerConnection};
 use std::collections::BTreeMap;
-use std::process::Command;
+use testkit::Command;
 use x509_cert::der::{AnyRef, Decode as _, Encode as _, Tag};
 
 pub(super) type Settings = BTreeMap<String, String>;

@@ -5,7 +5,8 @@ use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+use testkit::Command;
 
 pub(crate) const WEIR: &str = env!("CARGO_BIN_EXE_weir");
 

@@ -2,8 +2,10 @@
 #![allow(dead_code, clippy::disallowed_methods)]
 
 pub(crate) mod logged;
-pub(crate) mod seccomp;
 pub(crate) mod sharer;
+
+#[allow(unused_imports)]
+pub(crate) use testkit::free_port;
 
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode, RecordBatch, TopicRef, crc32c};
@@ -11,11 +13,10 @@ use runtime::fs::TemporaryDir;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
+use testkit::Command;
 use wire::ApiKey;
 use wire::fetch::{self, FetchAsk, FetchLimits};
 use wire::header::{begin_request, finish_frame, read_response_header};
@@ -391,16 +392,4 @@ pub(crate) fn fetch_all_records(client: &mut Client) -> (Vec<Found>, ErrorCode) 
         }
     });
     (found, error)
-}
-
-/// A port that no other test gets until this process ends, also while nothing listens on it. The
-/// kernel assigns no port this low, and tests reserve one by binding an abstract socket of its name.
-pub(crate) fn free_port() -> u16 {
-    let reserve = |port: &u16| {
-        let name = SocketAddr::from_abstract_name(format!("weir-test-port-{port}")).unwrap();
-        let is_reserved = UnixListener::bind_addr(&name).map(std::mem::forget).is_ok();
-        is_reserved && TcpStream::connect(("127.0.0.1", *port)).is_err()
-    };
-    let first = 10_000 + (std::process::id() % 100) as u16 * 40;
-    (first..15_000).find(reserve).expect("a free port")
 }

@@ -3,7 +3,8 @@
 use crate::common::sharer::{Sharer, given};
 use crate::common::{Broker, batch};
 use serde_json::Value;
-use std::process::{Command, Output};
+use std::process::Output;
+use testkit::Command;
 use wire::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, OffsetCommitPartition,
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,

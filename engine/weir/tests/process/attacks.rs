@@ -261,7 +261,7 @@ fn a_log_that_nobody_reads_stops_nothing() {
     }
     assert_eq!(client.produce("t", 1, &batch(1, 100)), Some((0, 0)));
     let pid = child.id().to_string();
-    assert!(std::process::Command::new("kill").arg(&pid).status().unwrap().success());
+    assert!(testkit::Command::new("kill").arg(&pid).status().unwrap().success());
     let until = Instant::now() + Duration::from_secs(30);
     let ended = loop {
         if let Some(status) = child.try_wait().unwrap() {

@@ -4,7 +4,8 @@ use crate::common::weir;
 use runtime::fs::TemporaryDir;
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 /// Runs it to its end: its exit code and what it says on standard error.
 fn told(args: &[&str]) -> (Option<i32>, String) {

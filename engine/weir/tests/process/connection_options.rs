@@ -3,15 +3,12 @@
 use crate::common::Broker;
 use runtime::fs::TemporaryDir;
 use std::net::TcpListener;
-use std::process::Command;
+use testkit::Command;
 
 /// `weir` with a configuration directory of its own.
 fn weir(home: &TemporaryDir, arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_weir"));
     command.args(arguments.split_whitespace()).current_dir(home.path());
-    for variable in ["WEIR_BOOTSTRAP_SERVER", "WEIR_COMMAND_CONFIG", "WEIR_PROFILE"] {
-        command.env_remove(variable);
-    }
     command.env("XDG_CONFIG_HOME", home.path());
     command
 }

@@ -1,7 +1,6 @@
 //! `weir doctor` finds what would stop or harm a node, changes nothing, and never hangs or leaks.
 
 use crate::common::logged::{Logged, WEIR, serve, temporary};
-use crate::common::seccomp::Filter;
 use crate::common::{Broker, at_one_of_three_tries, free_port};
 use bucket::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
@@ -9,8 +8,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::Command;
+use testkit::seccomp::Filter;
 
 struct Report {
     code: Option<i32>,

@@ -4,8 +4,8 @@ use crate::common::free_port;
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
+use testkit::Command;
 use wire::messages::{MetadataRequest, MetadataResponse};
 
 fn weir(broker: &Logged, arguments: &str) -> String {

@@ -4,7 +4,7 @@ use crate::common::logged::{Logged, refusal, serve, temporary};
 use crate::common::{Mounted, batch, fetch_all};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::Command;
+use testkit::Command;
 
 fn is_root() -> bool {
     runtime::volume::user_id() == 0

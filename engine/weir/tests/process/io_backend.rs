@@ -1,9 +1,9 @@
 //! Choosing the I/O back end: fallback, refusal, and what the log and the metrics report.
 
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
-use crate::common::seccomp::Filter;
 use crate::common::{batch, fetch_all};
-use std::process::Command;
+use testkit::Command;
+use testkit::seccomp::Filter;
 
 /// Produces to four partitions, which are on both shards, and reads one of them back.
 fn produces_and_fetches(broker: &Logged, batches_before: usize) {

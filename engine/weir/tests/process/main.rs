@@ -1,7 +1,7 @@
 //! Process-level tests: each one starts the `weir` binary and talks to it as a client would.
 //!
 //! They share one test binary, because every binary links the whole broker.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+#![allow(clippy::disallowed_methods)]
 
 #[path = "../common/mod.rs"]
 mod common;

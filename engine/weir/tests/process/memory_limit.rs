@@ -4,7 +4,7 @@ use crate::common::logged::{Logged, refusal, serve, temporary};
 use crate::common::{batch, visit_all};
 use model::ErrorCode;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use testkit::Command;
 use wire::fetch::FetchAsk;
 
 const PARTITIONS: i32 = 12;

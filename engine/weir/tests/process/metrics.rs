@@ -179,7 +179,7 @@ fn groups_are_told_with_their_lag_and_what_they_work_on() {
     }
     assert_eq!(value(&page, r#"weir_partition_end_offset{topic="t",partition="0"}"#), 10.0);
     assert_eq!(value(&page, r#"weir_group_members{group="s",type="share",state="Stable"}"#), 1.0);
-    let mut describe = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut describe = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
     describe.args(["group", "describe", "s", "--deliveries", "-b", &broker.address]);
     let shown = String::from_utf8(describe.output().unwrap().stdout).unwrap();
     let row: Vec<&str> = shown.lines().last().unwrap().split_whitespace().collect();

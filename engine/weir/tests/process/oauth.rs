@@ -5,8 +5,8 @@ use crate::common::{Client, at_one_of_three_tries, batch, fetch_all, free_port, 
 use crate::oauth_provider::*;
 use serde_json::json;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
+use testkit::Command;
 use wire::ApiKey;
 use wire::messages::*;
 

@@ -10,10 +10,13 @@ use serde_json::{Value, json};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
+use testkit::Command;
 use wire::messages::*;
+
+#[expect(clippy::disallowed_types, reason = "the threads of this test share its state")]
+type Mutex<T> = std::sync::Mutex<T>;
 
 pub(crate) const CLIENT_SECRET: &str = "client-s3cret";
 pub(crate) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";

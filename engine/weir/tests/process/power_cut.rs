@@ -19,12 +19,16 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
+use testkit::Command;
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
+
+#[expect(clippy::disallowed_types, reason = "the threads of this test share its state")]
+type Mutex<T> = std::sync::Mutex<T>;
 
 /// XFS makes none smaller than 300 MiB.
 const DEVICE_BYTES: u64 = 320 << 20;

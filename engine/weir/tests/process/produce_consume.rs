@@ -4,8 +4,9 @@ use crate::common::{Broker, body};
 use model::{BatchBuilder, Compression, Producer, ProducerId, TopicRef};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
+use testkit::Command;
 use wire::messages::{
     EndTxnRequest, EndTxnResponse, InitProducerIdRequest, InitProducerIdResponse,
 };

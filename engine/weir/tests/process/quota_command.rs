@@ -5,9 +5,10 @@ use model::ErrorCode;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpListener;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
+use testkit::Command;
 use wire::ApiKey;
 use wire::header::{RequestHeader, begin_response, finish_frame};
 use wire::messages::{
@@ -15,6 +16,9 @@ use wire::messages::{
     CreateTopicsResponse, DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse, Message,
 };
 use wire::primitives::Reader;
+
+#[expect(clippy::disallowed_types, reason = "the threads of this test share its state")]
+type Mutex<T> = std::sync::Mutex<T>;
 
 const THROTTLE_MS: i32 = 300;
 const HOUR_MS: i32 = 3_600_000;
@@ -192,7 +196,7 @@ fn proxied(throttler: Throttler) -> Proxied {
     let broker = Broker::start(&["--listeners", &own, "--advertised.listeners", &advertised]);
     let upstream = own.replace("PLAINTEXT://", "");
     let (report_early, early) = mpsc::channel();
-    let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    let seen = std::sync::Arc::new(Mutex::new(Vec::new()));
     let serve = move |mut client: Client| {
         let (mut broker, mut muted_until) = (Client::connect(&upstream).patient(), Instant::now());
         while let Some(payload) = client.receive() {

@@ -219,7 +219,7 @@ fn what_cannot_be_read_hides_nothing_behind_it_and_can_be_taken_out() {
     let _ = broker.child.wait();
     let dir = broker.dir.path().to_owned();
     let repair = |args: &[&str]| {
-        let repaired = std::process::Command::new(env!("CARGO_BIN_EXE_weir"))
+        let repaired = testkit::Command::new(env!("CARGO_BIN_EXE_weir"))
             .arg("repair")
             .args(args)
             .arg(&dir)
@@ -260,7 +260,7 @@ fn repair_shortens_no_segment_that_memory_has_more_of() {
     assert_eq!(client.produce("t", 1, &good), Some((0, 1)));
     let _ = broker.child.kill();
     let _ = broker.child.wait();
-    let mut repair = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut repair = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
     repair.args(["repair", "--empty-unreadable"]).arg(broker.dir.path()).output().unwrap();
     broker.kill_and_start_again();
     assert_eq!(broker.client().produce("t", -1, &good), Some((0, 2)));
@@ -279,7 +279,7 @@ fn a_cut_tells_of_what_memory_has_and_keeps_a_copy() {
     assert!(broker.child.wait().unwrap().success());
     let dir = broker.dir.path().to_owned();
     let repair = |flags: &[&str]| {
-        let mut repair = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut repair = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
         String::from_utf8(repair.arg("repair").args(flags).arg(&dir).output().unwrap().stdout)
             .unwrap()
     };
@@ -318,7 +318,7 @@ fn a_copy_of_a_directory_neither_takes_nor_destroys_what_the_original_has_in_mem
         assert!(broker.child.wait().unwrap().success());
     }
     std::fs::remove_dir_all(copy.dir.path()).unwrap();
-    let mut cp = std::process::Command::new("cp");
+    let mut cp = testkit::Command::new("cp");
     assert!(cp.arg("-a").args([original.dir.path(), copy.dir.path()]).status().unwrap().success());
     original.kill_and_start_again();
     let mut client = original.client();
@@ -368,7 +368,7 @@ fn what_repair_cuts_is_kept_in_quarantine() {
     for offset in 0..20 {
         assert_eq!(client.produce("t", -1, &good), Some((0, offset)));
     }
-    let stopped = std::process::Command::new("kill").arg(broker.child.id().to_string()).status();
+    let stopped = testkit::Command::new("kill").arg(broker.child.id().to_string()).status();
     assert!(stopped.unwrap().success() && broker.child.wait().unwrap().success());
     let dir = broker.dir.path().to_owned();
     let partition = std::fs::read_dir(dir.join("partitions")).unwrap().next().unwrap().unwrap();
@@ -385,7 +385,7 @@ fn what_repair_cuts_is_kept_in_quarantine() {
         block[body..].copy_from_slice(&crc.to_be_bytes());
         std::fs::write(&copy, &block).unwrap();
     }
-    let repaired = std::process::Command::new(env!("CARGO_BIN_EXE_weir"))
+    let repaired = testkit::Command::new(env!("CARGO_BIN_EXE_weir"))
         .args(["repair", "--cut"])
         .arg(&dir)
         .output()

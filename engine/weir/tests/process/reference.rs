@@ -1,8 +1,5 @@
 //! Generates the reference pages from the tables that the broker itself uses.
 
-#[path = "../common/reference_page.rs"]
-mod page;
-
 use broker::config::kafka_settings::{Class, KAFKA_SETTINGS};
 use broker::config::{self, SETTINGS};
 use broker::observe::metrics::{KAFKA_ALIASES, METRICS, Metric};
@@ -11,6 +8,7 @@ use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};
 use page::{check, code, commands, table};
 use std::collections::BTreeMap;
+use testkit::reference_page as page;
 use wire::api_key::{APIS, ASKED, Api};
 
 fn range(min: i64, max: i64) -> String {

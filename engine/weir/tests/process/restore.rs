@@ -8,7 +8,7 @@ use crate::transactions::Transactional;
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use testkit::Command;
 use wire::messages::*;
 
 const SNAPSHOTS: &str = "weir.remote.snapshot.interval.ms=50";

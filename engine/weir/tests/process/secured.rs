@@ -8,8 +8,9 @@ use runtime::fs::TemporaryDir;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
+use testkit::Command;
 use wire::messages::*;
 
 const TOPIC: i8 = 2;

@@ -134,7 +134,7 @@ fn deleted_records_do_not_count_as_lag() {
     let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
     let _: DeleteRecordsResponse =
         client.ask(&DeleteRecordsRequest { topics, timeout_ms: 9000 }, 2);
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
     let output = command
         .args(["group", "describe", "g", "--format", "json", "-b", &broker.address])
         .output();

@@ -4,8 +4,8 @@ use crate::common::free_port;
 use crate::common::logged::{Logged, WEIR, refusal, serve, temporary};
 use serde_json::Value;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
+use testkit::Command;
 
 fn output(args: &[&str]) -> (Option<i32>, String) {
     let output = Command::new(WEIR).args(args).output().unwrap();

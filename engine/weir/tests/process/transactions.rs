@@ -402,7 +402,7 @@ fn an_operator_sees_and_ends_transactions() {
     let mut client = broker.client();
     client.create("t", 1);
     let weir = |args: &[&str]| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_weir"));
+        let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
         let output = command.args(args).args(["--bootstrap-server", &broker.address]).output();
         let output = output.unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned()

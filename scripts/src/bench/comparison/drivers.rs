@@ -6,7 +6,8 @@ use crate::bench::comparison::loads::{self, LARGE_BATCHES, Load, Read};
 use crate::bench::deployment::Deployment;
 use crate::bench::measure::number;
 use crate::support::steps::{self, Done, program, write};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use testkit::Command;
 
 const P50: Metric = Metric { name: "End-to-end latency p50", unit: "ms" };
 const P99: Metric = Metric { name: "End-to-end latency p99", unit: "ms" };

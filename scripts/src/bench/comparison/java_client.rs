@@ -6,9 +6,10 @@ use crate::support::server_process::Server;
 use crate::support::steps::top;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write as _};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
+use testkit::Command;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -3,7 +3,7 @@
 use crate::support::steps::{self, Done, program, top, works, write};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use testkit::Command;
 
 /// Git pathspecs for everything that can change a measurement.
 const SOURCES: [&str; 4] = [".", ":!results", ":!docs", ":!*.md"];

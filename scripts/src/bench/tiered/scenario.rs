@@ -7,12 +7,13 @@ use crate::bench::measure::{cpu_s, loadgen_result, number, proc_field, with_weir
 use crate::bench::scrape_cost::scrape;
 use crate::bench::spread::{Spread, figure};
 use crate::bench::weir_cluster::Three;
-use crate::support::steps::{Done, free_address, program};
+use crate::support::steps::{Done, program};
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use testkit::Command;
+use testkit::free_address;
 
 const MIB: u64 = 1 << 20;
 const RECORD_BYTES: f64 = 1024.0;
@@ -76,7 +77,7 @@ impl Broker<'_> {
 }
 
 fn with_broker(store: &Store, more: &[&str], body: impl FnOnce(&Broker<'_>) -> Done) -> Done {
-    let (metrics, own) = (free_address()?, store.flags());
+    let (metrics, own) = (free_address(), store.flags());
     let mut flags = vec!["--weir.metrics.listen", &metrics, "--group.initial.rebalance.delay.ms=0"];
     flags.extend(own.iter().map(String::as_str).chain(FREQUENT_CHECKS).chain(more.iter().copied()));
     let done = with_weir(&flags, |address, pid, home| {
@@ -299,7 +300,7 @@ fn replaced_broker(plan: &Plan, store: &Store) -> Done {
     let mut rare_checks = flags.clone();
     flags.extend(FREQUENT_CHECKS.map(str::to_owned));
     rare_checks.extend(FREQUENT_CHECKS.map(|flag| flag.replace("=500", "=3600000")));
-    let metrics = free_address()?;
+    let metrics = free_address();
     rare_checks.push(format!("--weir.metrics.listen={metrics}"));
     let mut three = Three::start_with(&flags)?;
     let (segment, retention) = (plan.segment_bytes / 4, plan.segment_bytes);

@@ -8,7 +8,7 @@ use crate::common::{Broker, free_port};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
-use std::process::Command;
+use testkit::Command;
 
 fn named<'a>(rows: &'a Value, name: &str) -> &'a Value {
     rows.as_array().unwrap().iter().find(|row| row["name"] == name).expect(name)

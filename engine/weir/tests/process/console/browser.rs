@@ -5,11 +5,15 @@ use runtime::fs::TemporaryDir;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::MetadataExt;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
+use testkit::Command;
 
 const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-sync \
                      --disable-background-networking --disable-component-update \
-                     --remote-debugging-pipe";
+                     --no-proxy-server --remote-debugging-pipe";
+/// Chromium looks up the names of its own services despite these flags.
+const NO_LOOKUPS: &str =
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost";
 
 pub(super) struct Browser {
     child: Child,
@@ -35,6 +39,8 @@ impl Browser {
             .args(["-c", r#"exec "$0" "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#])
             .arg(program)
             .args(FLAGS.split(' '))
+            .arg(NO_LOOKUPS)
+            .env("XDG_CONFIG_HOME", profile.path())
             .args(is_root.then_some("--no-sandbox"))
             .arg(format!("--user-data-dir={}", profile.path().display()))
             .stdin(Stdio::piped())

@@ -6,7 +6,8 @@ use crate::common::{Broker, free_port};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::process::{Command, Output};
+use std::process::Output;
+use testkit::Command;
 
 /// Serves the page that `page` returns for the number of each request.
 fn metrics_server(page: fn(usize) -> String) -> String {

@@ -2,12 +2,14 @@
 
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
+/// The io_uring calls have these numbers on every architecture that the filter library supports.
 const SETUP: i64 = 425;
 const ENTER: i64 = 426;
 const REGISTER: i64 = 427;
 
+/// A way in which a host denies io_uring.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Filter {
+pub enum Filter {
     /// Returns EPERM.
     Docker,
     /// Returns ENOSYS.
@@ -19,11 +21,28 @@ pub(crate) enum Filter {
 }
 
 impl Filter {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Docker, Self::Podman, Self::Systemd, Self::EnterDenied];
+    /// Every filter.
+    pub const ALL: [Self; 4] = [Self::Docker, Self::Podman, Self::Systemd, Self::EnterDenied];
 
     /// Runs `body` on a thread that has this filter. The processes that it starts inherit it.
-    pub(crate) fn apply_to<T: Send>(self, body: impl FnOnce() -> T + Send) -> T {
+    ///
+    /// # Panics
+    /// The machine cannot install the filter.
+    pub fn apply_to<T: Send>(self, body: impl FnOnce() -> T + Send) -> T {
+        self.try_apply_to(body).expect("the machine supports seccomp filters")
+    }
+
+    /// As [`Self::apply_to`]. A filter cannot be removed, so the thread ends with `body`.
+    ///
+    /// # Errors
+    /// The machine cannot install the filter.
+    ///
+    /// # Panics
+    /// `body` panics.
+    pub fn try_apply_to<T: Send>(
+        self,
+        body: impl FnOnce() -> T + Send,
+    ) -> Result<T, seccompiler::Error> {
         let (calls, action) = match self {
             Self::Docker => (&[SETUP, ENTER, REGISTER][..], SeccompAction::Errno(1)),
             Self::Podman => (&[SETUP, ENTER, REGISTER][..], SeccompAction::Errno(38)),
@@ -31,11 +50,11 @@ impl Filter {
             Self::EnterDenied => (&[ENTER][..], SeccompAction::Errno(1)),
         };
         let rules = calls.iter().map(|call| (*call, Vec::new())).collect();
-        let arch = std::env::consts::ARCH.try_into().unwrap();
-        let filter = SeccompFilter::new(rules, SeccompAction::Allow, action, arch).unwrap();
+        let arch = std::env::consts::ARCH.try_into()?;
+        let filter = SeccompFilter::new(rules, SeccompAction::Allow, action, arch)?;
         let filtered = || {
-            seccompiler::apply_filter(&BpfProgram::try_from(filter).unwrap()).unwrap();
-            body()
+            seccompiler::apply_filter(&BpfProgram::try_from(filter)?)?;
+            Ok(body())
         };
         std::thread::scope(|scope| scope.spawn(filtered).join().unwrap())
     }

@@ -1,6 +1,4 @@
 //! Renders the generated pages of `docs/reference/` and compares them with the committed files.
-//! The tests of both programs include this file.
-#![allow(clippy::disallowed_methods)]
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +6,7 @@ use std::path::Path;
 const REGENERATE: &str = "WEIR_DOCS=write cargo test -p weir -p loadgen reference";
 
 /// Fails if the committed page differs, or rewrites it when `WEIR_DOCS=write` is set.
-pub(crate) fn check(name: &str, title: &str, body: &str) {
+pub fn check(name: &str, title: &str, body: &str) {
     let mut parents = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let top = parents.find(|dir| dir.join("Cargo.lock").exists()).unwrap();
     let path = top.join(format!("docs/reference/{name}.md"));
@@ -20,7 +18,9 @@ pub(crate) fn check(name: &str, title: &str, body: &str) {
     assert!(is_current, "{} is stale; run `{REGENERATE}`", path.display());
 }
 
-pub(crate) fn code(text: &str) -> String {
+/// The text as a code span, or nothing if it is empty.
+#[must_use]
+pub fn code(text: &str) -> String {
     if text.is_empty() { String::new() } else { format!("`{text}`") }
 }
 
@@ -34,7 +34,8 @@ fn escape(text: &str) -> String {
     parts.collect::<Vec<_>>().join("`")
 }
 
-pub(crate) fn table<const N: usize>(
+/// A Markdown table.
+pub fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
@@ -46,7 +47,7 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// One section per command. Arguments that an earlier section describes are only named.
-pub(crate) fn commands(root: &clap::Command, is_listed: &dyn Fn(&clap::Arg) -> bool) -> String {
+pub fn commands(root: &clap::Command, is_listed: &dyn Fn(&clap::Arg) -> bool) -> String {
     let (mut text, mut described) = (String::new(), BTreeMap::new());
     let mut pending = vec![(root.get_name().to_owned(), root)];
     while let Some((path, command)) = pending.pop() {
