@@ -1,7 +1,10 @@
 #!/bin/bash
 # Writes the image's root file system as a tar file. The Dockerfile and `cargo xtask dist` call it.
 #
-# Usage: assemble.sh WEIR THIRD_PARTY_LICENSES OUTPUT
+# Usage: assemble.sh WEIR THIRD_PARTY_LICENSES OUTPUT [PACKAGES]
+#        assemble.sh --download PACKAGES
+#
+# With a PACKAGES directory that --download has filled, it needs no network.
 #
 # It needs apt's package lists but not root. The libraries come from the distribution that it runs
 # on, so WEIR must have been built there.
@@ -9,10 +12,6 @@ set -o errexit -o nounset -o pipefail
 shopt -s nullglob
 umask 022
 
-if [[ $# != 3 ]]; then
-    echo "usage: $0 WEIR THIRD_PARTY_LICENSES OUTPUT" >&2
-    exit 2
-fi
 here=$(dirname "$(realpath "$0")")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -23,21 +22,36 @@ packages=(libc6 libgcc-s1 bash libtinfo6 busybox netcat-openbsd libbsd0 libmd0)
 # User 1000 and every user of group 0 can write these directories.
 writable=(bitnami etc/confluent/docker etc/kafka home/appuser mnt/shared/config var/lib/kafka)
 
-unpack_packages() {
-    local base deb name directory
+download_packages() {
+    local base
+    mkdir -p "$1"
     # The copyright file of libgcc-s1 is in the package gcc-VERSION-base.
     base=$(apt-cache depends libgcc-s1 | grep -o 'gcc-[0-9]*-base' | sort -u) || base=
-    if ! (cd "$work" && apt-get download -qq "${packages[@]}" "$base" base-files 2>apt.log); then
+    if ! (cd "$1" && apt-get download -qq "${packages[@]}" "$base" base-files 2>"$work/apt.log"); then
         echo "assemble.sh: cannot download Debian's packages; run apt-get update:" \
             "$(tail -n 1 "$work/apt.log")" >&2
         exit 1
     fi
+}
+
+if [[ $# == 2 && $1 == --download ]]; then
+    download_packages "$2"
+    exit
+elif [[ $# != [34] ]]; then
+    echo "usage: $0 WEIR THIRD_PARTY_LICENSES OUTPUT [PACKAGES], or $0 --download PACKAGES" >&2
+    exit 2
+fi
+debs=${4:-$work}
+[[ $# == 4 ]] || download_packages "$debs"
+
+unpack_packages() {
+    local deb name directory
     for directory in bin sbin lib lib64; do
         mkdir -p "$root/usr/$directory"
         ln -s "usr/$directory" "$root/$directory"
     done
     mkdir -p "$work/base-files" "$root"/{etc,usr/share/doc,var/lib/dpkg/status.d}
-    for deb in "$work"/*.deb; do
+    for deb in "$debs"/*.deb; do
         name=$(dpkg-deb --field "$deb" Package)
         directory=$root
         [[ $name != base-files ]] || directory=$work/base-files

@@ -53,7 +53,7 @@ const SAMPLES_HZ: &str = "1997";
 const SHOWN: usize = 30;
 
 pub(crate) fn run(name: &str, seconds: u64) -> Done {
-    if !works("perf", &["--version"]) && !steps::install_debian("linux-perf") {
+    if !works("perf", &["--version"]) {
         return Err("no perf: install linux-perf".into());
     }
     let scenario = SCENARIOS.iter().find(|scenario| scenario.name == name);

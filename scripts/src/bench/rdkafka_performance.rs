@@ -2,7 +2,7 @@
 //! rounds. The tool is built from the sources that the compatibility suite downloads.
 
 use crate::bench::measure::{median, number, with_weir};
-use crate::compat::suites::librdkafka_source;
+use crate::compat::suite_sources;
 use crate::support::steps::{self, Done, top};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -18,7 +18,7 @@ const LATENCY_SECONDS: u64 = 8;
 /// Runs both comparisons; what came out, in words.
 pub(crate) fn run(rounds: usize) -> Result<String, String> {
     steps::build_released()?;
-    let source = librdkafka_source()?;
+    let source = suite_sources::librdkafka()?;
     let tool = source.join("examples/rdkafka_performance");
     if !tool.exists() {
         let dir = source.display().to_string();

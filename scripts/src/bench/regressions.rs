@@ -3,7 +3,8 @@
 
 use crate::bench::measure::median;
 use crate::support::source_edits::{self, copy_checkout};
-use crate::support::steps::{self, Done, top, works};
+use crate::support::steps::{self, Done, top};
+use crate::tools::debian;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -177,11 +178,14 @@ fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     Ok(target.join("release/steps"))
 }
 
+/// Instructions are counted with valgrind.
+pub(crate) fn install_valgrind() -> Done {
+    debian::ensure(&[("valgrind --version", "valgrind")])
+}
+
 /// Counts with a program that `build` made.
 fn measure(program: &Path) -> Result<Measured, String> {
-    if !works("valgrind", &["--version"]) && !steps::install_debian("valgrind") {
-        return Err("no valgrind: install it; it counts instructions".into());
-    }
+    install_valgrind()?;
     let broker = broker_counts(&program.with_file_name("counts"))?;
     let mut instructions = Counts::new();
     for name in said(Command::new(program).arg("list"))?.0.lines() {

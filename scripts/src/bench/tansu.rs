@@ -2,6 +2,7 @@
 
 use crate::support::server_process::{PARTITIONS, empty_home, with_started};
 use crate::support::steps::{self, Done, top};
+use crate::tools::install;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
@@ -21,12 +22,12 @@ pub(crate) const SQLITE: &str = "sqlite://tansu.db";
 pub(crate) fn program() -> Result<PathBuf, String> {
     let root = top().join("target/compat/tansu").join(VERSION);
     let program = root.join("bin/tansu");
-    if !program.exists() {
-        let root = root.display().to_string();
+    install::once(&root, VERSION, || {
+        let prefix = root.display().to_string();
         let install = ["install", "tansu", "--version", VERSION, "--locked", "--quiet"];
-        let kinds = ["--features", "dynostore,libsql", "--root", &root];
-        steps::run("cargo", &[&install[..], &kinds].concat())?;
-    }
+        let kinds = ["--features", "dynostore,libsql", "--root", &prefix];
+        install::download(&top(), "cargo", &[&install[..], &kinds].concat())
+    })?;
     Ok(program)
 }
 

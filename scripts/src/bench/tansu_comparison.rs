@@ -2,7 +2,7 @@
 
 use crate::bench::measure::{cpu_s, loadgen_result, median, number, with_weir};
 use crate::bench::tansu;
-use crate::compat::suites::librdkafka_source;
+use crate::compat::suite_sources;
 use crate::support::server_process::PARTITIONS;
 use crate::support::steps::{self, Done};
 use std::fmt::Write as _;
@@ -110,7 +110,7 @@ fn table(said: &mut String, name: &str, columns: &[&str], found: &[Vec<Vec<f64>>
 /// Runs every load and prints the tables.
 pub(crate) fn run(rounds: usize) -> Done {
     let sides = Sides { tansu: tansu::program()? };
-    let tool = librdkafka_source()?.join("examples/rdkafka_performance");
+    let tool = suite_sources::librdkafka()?.join("examples/rdkafka_performance");
     if !tool.exists() {
         let dir = tool.parent().expect("in a directory").display().to_string();
         steps::run("make", &["-s", "-C", &dir, "rdkafka_performance"])?;

@@ -3,13 +3,14 @@
 use crate::check::jobs::{self, Job, run_all};
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test};
-use crate::check::tidy;
-use crate::check::{prerequisites, python_lint};
+use crate::check::{python_lint, tidy};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done};
 
 const CLIPPY: [&str; 7] =
     ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
+/// The verbs of the gate that use real clients.
+pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
 /// Seeds below this one are the fixed seeds of the simulations, or noted for mutants.
 pub(crate) const DERIVED_SEEDS_FROM: u64 = 1_000_000;
 
@@ -19,7 +20,7 @@ pub(crate) fn cores() -> usize {
 
 /// Lints, unit tests and the process-level tests of the main requests.
 pub(crate) fn run_quick() -> Done {
-    let mut report = Report::new();
+    let mut report = Report::of_check();
     lint_sources(&mut report);
     report.step("clippy", |_| steps::run("cargo", &CLIPPY));
     if let Some(tests) = build_unless_failed(&mut report) {
@@ -33,8 +34,7 @@ pub(crate) fn run_quick() -> Done {
 
 /// Everything that decides whether a change is accepted.
 pub(crate) fn run(without_compat: bool) -> Done {
-    let mut report = Report::new();
-    report.step("prerequisites", |_| prerequisites::install_in_ci());
+    let mut report = Report::of_check();
     lint_sources(&mut report);
     let Some(tests) = build_unless_failed(&mut report) else { return report.finish() };
     let jobs_of = |group: Group| -> Vec<Job> {
@@ -51,9 +51,7 @@ pub(crate) fn run(without_compat: bool) -> Done {
     match without_compat {
         true => report.skip("real clients: --without-compat was given".to_owned()),
         // The longest jobs start first.
-        false => {
-            processes.extend(["compat", "procedures", "configurations"].map(|job| prebuilt(&[job])))
-        }
+        false => processes.extend(CLIENT_VERBS.map(prebuilt)),
     }
     processes.extend(jobs_of(Group::Process));
     processes.extend(tests.iter().filter_map(Test::job_as_cluster_of_one));

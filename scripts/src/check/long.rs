@@ -2,7 +2,6 @@
 
 use crate::check::gate::{self, DERIVED_SEEDS_FROM, cores, prebuilt, run_step};
 use crate::check::jobs::{Job, run_all};
-use crate::check::prerequisites;
 use crate::check::report::Report;
 use crate::check::test_plan::{self, Group, Test};
 use crate::compat::operations::RELEASES;
@@ -129,10 +128,21 @@ fn schedule(parts: &[Part], seed: u64) -> Vec<Step> {
     steps.into_iter().map(|(_, step)| step).collect()
 }
 
+/// The verbs that `parts` run, with their arguments.
+pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
+    let verb = |step| match step {
+        Step::Xtask(args, needs) => {
+            needs.iter().all(|program| is_installed(program)).then_some(args)
+        }
+        Step::Backends => Some(&["compat"][..]),
+        Step::Fuzz | Step::Mutants | Step::Seeds => None,
+    };
+    parts.iter().flat_map(|part| part.steps()).filter_map(verb).collect()
+}
+
 /// Runs `parts`. The budget starts after the build.
 pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Done {
-    let mut report = Report::new();
-    report.step("prerequisites", |_| prerequisites::install_in_ci());
+    let mut report = Report::of_check();
     let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
     let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let deadline = Instant::now() + budget;

@@ -6,8 +6,7 @@ mod jobs;
 mod long;
 pub(crate) mod mutant_switches;
 pub(crate) mod mutants;
-mod prerequisites;
-mod python_lint;
+pub(crate) mod python_lint;
 mod report;
 pub(crate) mod simulations;
 pub(crate) mod soak;
@@ -45,16 +44,38 @@ pub(crate) struct Options {
     without_compat: bool,
 }
 
-pub(crate) fn run(options: Options) -> Done {
-    let Options { quick, long, budget, mut parts, mutants, without_compat } = options;
-    if quick {
+impl Options {
+    pub(crate) fn lints(&self) -> bool {
+        !self.long
+    }
+
+    pub(crate) fn runs_all_tests(&self) -> bool {
+        !self.quick
+    }
+
+    /// The other verbs that this check runs, with their arguments.
+    pub(crate) fn verbs(&self) -> Vec<&'static [&'static str]> {
+        match self.long {
+            true => long::verbs(&self.chosen_parts()),
+            false if self.quick || self.without_compat => Vec::new(),
+            false => gate::CLIENT_VERBS.to_vec(),
+        }
+    }
+
+    fn chosen_parts(&self) -> Vec<Part> {
+        let mut parts = self.parts.clone();
+        parts.extend(self.mutants.is_some().then_some(Part::Mutants));
+        let is_chosen = |part: &Part| parts.is_empty() || parts.contains(part);
+        Part::value_variants().iter().copied().filter(is_chosen).collect()
+    }
+}
+
+pub(crate) fn run(options: &Options) -> Done {
+    if options.quick {
         return gate::run_quick();
     }
-    if !long {
-        return gate::run(without_compat);
+    if !options.long {
+        return gate::run(options.without_compat);
     }
-    parts.extend(mutants.is_some().then_some(Part::Mutants));
-    let is_chosen = |part: &Part| parts.is_empty() || parts.contains(part);
-    let parts: Vec<Part> = Part::value_variants().iter().copied().filter(is_chosen).collect();
-    long::run(&parts, budget, mutants.as_deref())
+    long::run(&options.chosen_parts(), options.budget, options.mutants.as_deref())
 }

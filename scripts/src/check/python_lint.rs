@@ -3,36 +3,45 @@
 //! Files that `.ruff.toml` excludes are older than these checks and are left alone.
 
 use crate::check::report::Report;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python::{MYPY, Python, RUFF};
 
 const CONFIG: &str = ".ruff.toml";
-const TOOLS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
+const RUFF_ARGS: &str = "-m ruff check --no-cache";
+const MYPY_ARGS: &str = "-m mypy --strict --ignore-missing-imports --cache-dir=target/mypy";
+
+/// Installs the tools that have files to check.
+pub(crate) fn install() -> Done {
+    checks()?.iter().try_for_each(|(tool, _)| tool.interpreter().map(drop))
+}
 
 pub(crate) fn run(report: &mut Report) -> Done {
-    let config = std::fs::read_to_string(top().join(CONFIG));
-    let config = config.map_err(|error| format!("{CONFIG}: {error}"))?;
+    for (tool, args) in checks()? {
+        match tool.interpreter() {
+            Ok(python) => {
+                steps::run(&python, &args.iter().map(String::as_str).collect::<Vec<_>>())?
+            }
+            Err(why) => report.skip(format!("{}: {why}", args[1])),
+        }
+    }
+    Ok(())
+}
+
+/// Each tool that has files to check, with its arguments.
+fn checks() -> Result<Vec<(Python, Vec<String>)>, String> {
     let all = steps::files_ending(&top(), "py");
     let all: Vec<&str> =
         all.iter().filter_map(|path| path.strip_prefix(top()).ok()?.to_str()).collect();
-    let files = not_excluded(&all, &config)?;
-    if files.is_empty() {
-        return Ok(());
-    }
-    let python = match install_python("python-lint", &TOOLS) {
-        Ok(python) => python,
-        Err(why) => {
-            report.skip(format!("ruff and mypy: {why}"));
-            return Ok(());
-        }
-    };
-    steps::run(&python, &[&["-m", "ruff", "check", "--no-cache"], &files[..]].concat())?;
-    let sources: Vec<&str> = files.into_iter().filter(|file| !file.contains("/tests/")).collect();
-    if sources.is_empty() {
-        return Ok(());
-    }
-    let mypy = ["-m", "mypy", "--strict", "--ignore-missing-imports", "--cache-dir=target/mypy"];
-    steps::run(&python, &[&mypy, &sources[..]].concat())
+    let files = not_excluded(&all, &steps::read(&top().join(CONFIG))?)?;
+    let is_test = |file: &&str| file.contains("/tests/") || file.starts_with("engine/testing/");
+    let sources = files.iter().copied().filter(|file| !is_test(file)).collect();
+    let checks = [(RUFF, RUFF_ARGS, files), (MYPY, MYPY_ARGS, sources)].into_iter();
+    let with_files = checks.filter(|(_, _, files)| !files.is_empty());
+    Ok(with_files
+        .map(|(tool, args, files)| {
+            (tool, args.split(' ').chain(files).map(str::to_owned).collect())
+        })
+        .collect())
 }
 
 fn not_excluded<'f>(files: &[&'f str], config: &str) -> Result<Vec<&'f str>, String> {

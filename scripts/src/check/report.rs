@@ -1,6 +1,7 @@
 //! The summary of a check: the time of each step, the failures, and everything that was skipped.
 
 use crate::check::jobs::{Finished, Status};
+use crate::support::isolation;
 use crate::support::steps::Done;
 use std::time::{Duration, Instant};
 
@@ -17,9 +18,18 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn new() -> Self {
+    fn new() -> Self {
         let started = Instant::now();
         Self { started, steps: Vec::new(), passed: 0, failures: Vec::new(), skipped: Vec::new() }
+    }
+
+    /// A report that starts with the installation of tools, and with a missing namespace.
+    pub(crate) fn of_check() -> Self {
+        let (mut report, elapsed) = (Self::new(), isolation::install_time());
+        report.started -= elapsed;
+        report.steps.push(("tools".to_owned(), elapsed, true));
+        report.skipped.extend(isolation::denial().map(|why| format!("network isolation: {why}")));
+        report
     }
 
     /// Runs and times a step. Returns its value, or `None` after recording its error.

@@ -1,14 +1,13 @@
 //! `cargo xtask alerts`: tests the alert rules and the dashboard in `deploy/` with a real Prometheus.
 
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, works};
+use crate::tools::{debian, python};
 
 const SCRIPT: &str = "engine/weir/tests/operations/alerts.py";
 
 /// Runs the scenarios whose names contain `only`.
 pub(crate) fn run(only: &str) -> Done {
-    let python = prerequisites()
-        .and_then(|()| install_python("python-alerts", &["confluent-kafka", "PyYAML"]));
+    let python = prerequisites().and_then(|()| python::CLIENTS.interpreter());
     match python {
         Ok(python) => {
             steps::build_programs(&["weir"])?;
@@ -22,14 +21,15 @@ pub(crate) fn run(only: &str) -> Done {
 }
 
 /// Debian's package starts a Prometheus service, so it is installed only in CI.
+pub(crate) fn install_prometheus() -> Done {
+    debian::in_ci(&[("command -v prometheus", "prometheus"), ("command -v openssl", "openssl")])
+}
+
 fn prerequisites() -> Done {
-    let are_present = || {
-        works("sh", &["-c", "command -v prometheus && command -v promtool && command -v openssl"])
-    };
-    if !are_present() && std::env::var("CI").is_ok_and(|value| value == "true") {
-        steps::install_debian("--no-install-recommends prometheus openssl");
-    }
-    are_present().then_some(()).ok_or_else(|| "install prometheus, promtool and openssl".to_owned())
+    let probe = "command -v prometheus && command -v promtool && command -v openssl";
+    works("sh", &["-c", probe])
+        .then_some(())
+        .ok_or_else(|| "install prometheus, promtool and openssl".to_owned())
 }
 
 #[cfg(test)]

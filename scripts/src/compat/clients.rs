@@ -2,8 +2,9 @@
 //! a restart and kill -9. Clients are installed in target/compat, and an unavailable one is reported
 //! as skipped.
 
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top, works};
+use crate::tools::node;
+use crate::tools::python::{self, Python};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -17,13 +18,13 @@ struct Client {
     programs: &'static [&'static str],
 }
 
-/// Installs the clients and runs the rounds.
+/// Runs the rounds with every client that is installed.
 pub(crate) fn run() -> Done {
     println!("==> compat");
     let home = top().join("target/compat");
     std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
     let mut skipped = Vec::new();
-    let clients = install(&home, &mut skipped);
+    let clients = installed(&mut skipped);
     let has_kcat = works("kcat", &["-V"]);
     if !has_kcat {
         skipped.push("kcat is not installed".to_owned());
@@ -46,14 +47,10 @@ pub(crate) fn run() -> Done {
     crate::compat::exactly_once::run(8, 1)
 }
 
-fn install(home: &Path, skipped: &mut Vec<String>) -> Vec<Client> {
+fn installed(skipped: &mut Vec<String>) -> Vec<Client> {
     let mut clients = Vec::new();
-    let venv = |name: &str, packages: &[&str], skipped: &mut Vec<String>| -> Option<String> {
-        install_python(name, packages).map_err(|why| skipped.push(format!("{name}: {why}"))).ok()
-    };
-    let codecs = ["python-snappy", "lz4", "zstandard", "cramjam"];
-    let new = [&["confluent-kafka", "kafka-python", "aiokafka"], &codecs[..]].concat();
-    if let Some(python) = venv("python-new", &new, skipped) {
+    let mut venv = |venv: Python| venv.interpreter().map_err(|why| skipped.push(why)).ok();
+    if let Some(python) = venv(python::CLIENTS) {
         for (name, script, programs) in [
             ("confluent-kafka", "confluent.py", &["programs_confluent.py"][..]),
             (
@@ -66,41 +63,27 @@ fn install(home: &Path, skipped: &mut Vec<String>) -> Vec<Client> {
             clients.push(Client { name, program: python.clone(), script, programs });
         }
     }
-    for (home, name, package, programs) in [
+    for (environment, name, programs) in [
+        (python::KAFKA_PYTHON_2_0, "kafka-python 2.0.2", &["programs_kafka_python.py"][..]),
         (
-            "python-old",
-            "kafka-python 2.0.2",
-            "kafka-python==2.0.2",
-            &["programs_kafka_python.py"][..],
-        ),
-        (
-            "python-23",
+            python::KAFKA_PYTHON_2_3,
             "kafka-python 2.3.0",
-            "kafka-python==2.3.0",
             &["programs_kafka_python.py", "registry_kafka_python.py"],
         ),
     ] {
-        if let Some(python) = venv(home, &[&[package, "six"], &codecs[..]].concat(), skipped) {
+        if let Some(python) = venv(environment) {
             clients.push(Client { name, program: python, script: "kafka_python.py", programs });
         }
     }
-    let node = home.join("node");
-    for (name, package, script, programs) in [
-        ("kafkajs", "kafkajs", "kafkajs_client.js", &["programs_kafkajs.js"]),
-        (
-            "platformatic",
-            "@platformatic/kafka",
-            "platformatic_client.mjs",
-            &["platformatic_client.mjs"],
-        ),
+    if let Err(why) = node::modules() {
+        skipped.push(format!("kafkajs and platformatic: {why}"));
+        return clients;
+    }
+    for (name, script, programs) in [
+        ("kafkajs", "kafkajs_client.js", &["programs_kafkajs.js"]),
+        ("platformatic", "platformatic_client.mjs", &["platformatic_client.mjs"]),
     ] {
-        let there = node.join("node_modules").join(package).exists();
-        let prefix = node.display().to_string();
-        if there || works("npm", &["install", "--silent", "--prefix", &prefix, package]) {
-            clients.push(Client { name, program: "node".to_owned(), script, programs });
-        } else {
-            skipped.push(format!("{name}: npm could not install it"));
-        }
+        clients.push(Client { name, program: "node".to_owned(), script, programs });
     }
     clients
 }

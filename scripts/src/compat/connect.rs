@@ -124,7 +124,7 @@ impl Drop for Postgres {
 }
 
 /// The classes of a worker, and the directory of its plug-ins.
-fn fetched() -> Result<(String, PathBuf), String> {
+pub(crate) fn fetched() -> Result<(String, PathBuf), String> {
     let home = top().join("target/compat/kafka-connect");
     let kafka = |artifact| ("org.apache.kafka", artifact, kafka::VERSION, "");
     let worker = [

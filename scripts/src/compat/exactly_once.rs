@@ -1,13 +1,13 @@
 //! Runs a transactional read-process-write job with confluent-kafka while its workers and the broker
 //! are killed, and gives the observed history to the checker.
 
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 
 /// Kills for so many seconds, then looks at what came of it.
 pub(crate) fn run(seconds: u64, seed: u64) -> Done {
     println!("==> exactly once, kills for {seconds} s, seed {seed}");
-    let python = match install_python("python-confluent", &["confluent-kafka"]) {
+    let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,
         Err(why) => {
             println!("    skipped: the exactly-once job: {why}");

@@ -1,15 +1,15 @@
 //! `cargo xtask fidelity`: loadgen's producer against real clients, behind added network delay.
 
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done};
+use crate::tools::python;
 
 /// Compares with librdkafka, and optionally with Kafka's Java client.
 pub(crate) fn run(with_java: bool) -> Done {
     steps::build_programs(&["weir", "loadgen"])?;
     let libs = with_java.then(|| kafka::libs_of(kafka::NEWEST)).transpose()?;
     let env = libs.as_deref().map(|libs| ("KAFKA_LIBS", libs));
-    match install_python("python-operations", &["confluent-kafka"]) {
+    match python::CLIENTS.interpreter() {
         Ok(python) => steps::run_with_env(
             &python,
             &["-B", "loadgen/tests/fidelity/fidelity.py"],

@@ -3,6 +3,7 @@
 use crate::compat::clients::Broker;
 use crate::compat::secured_cluster::{PASSWORD, SecuredCluster, USER};
 use crate::support::steps;
+use crate::tools::install;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
@@ -16,20 +17,19 @@ const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
 pub(crate) fn build_witness(package: &str) -> Result<String, String> {
     let home = steps::top().join("target/compat/witness");
     let source = steps::top().join("engine/weir/tests/compat/witness.go");
-    let prepared = std::fs::create_dir_all(&home)
-        .and_then(|()| std::fs::copy(source, home.join("witness.go")))
-        .and_then(|_| std::fs::write(home.join("go.mod"), "module witness\n\ngo 1.24\n"));
-    prepared.map_err(|error| format!("{}: {error}", home.display()))?;
-    let dir = home.display().to_string();
-    steps::run("go", &["-C", &dir, "get", package])?;
-    steps::run("go", &["-C", &dir, "build"])?;
-    Ok(format!("{dir}/witness"))
+    let text = steps::read(&source)?;
+    install::once(&home, &format!("{package}\n{text}"), || {
+        steps::write(&home.join("witness.go"), &text)?;
+        steps::write(&home.join("go.mod"), "module witness\n\ngo 1.24\n")?;
+        install::download(&home, "go", &["get", package])?;
+        install::download(&home, "go", &["build"])
+    })?;
+    Ok(home.join("witness").display().to_string())
 }
 
 /// Tests that passed and failed, by name; a skipped one is neither.
 pub(crate) fn run(
     package: &str,
-    version: &str,
     home: &Path,
     data: &Path,
     only: &str,
@@ -41,6 +41,7 @@ pub(crate) fn run(
         let output = Command::new("go")
             .args(args)
             .current_dir(home)
+            .env("GOPROXY", "off")
             .envs(env.iter().copied())
             .stdin(Stdio::null())
             .output()
@@ -48,10 +49,6 @@ pub(crate) fn run(
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok::<_, String>((said, String::from_utf8_lossy(&output.stderr).into_owned()))
     };
-    std::fs::write(home.join("go.mod"), "module judge\n\ngo 1.24\n")
-        .map_err(|error| format!("{}: {error}", home.display()))?;
-    let _ = std::fs::remove_file(home.join("go.sum"));
-    go(&["get", "-t", &format!("{package}@v{version}")], &[])?;
     // Its topics have three replicas where it is not told otherwise.
     let args = ["--weir.clamp.replication.factor=true", "--group.initial.rebalance.delay.ms=0"];
     let broker = Broker::start_release(data, &args)?;

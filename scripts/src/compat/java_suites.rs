@@ -112,7 +112,7 @@ impl Drop for Jvm {
 }
 
 /// The class path, its jars fetched once.
-fn classes(version: &str) -> Result<String, String> {
+pub(crate) fn classes(version: &str) -> Result<String, String> {
     let libs = kafka::libs_of(version)?;
     let home = top().join("target/compat/kafka-tests").join(version);
     let own =

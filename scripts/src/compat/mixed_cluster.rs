@@ -5,9 +5,9 @@
 
 use crate::compat::franz_go;
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::server_process::empty_home;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 use std::path::Path;
 use testkit::free_address;
 
@@ -47,7 +47,7 @@ fn judge(
 
 /// Python with librdkafka, and where a script of `weir/tests/compat` is.
 fn script(name: &str) -> Result<[String; 2], String> {
-    let python = install_python("python-confluent", &["confluent-kafka"])?;
+    let python = python::CLIENTS.interpreter()?;
     let script = top().join("engine/weir/tests/compat").join(name).display().to_string();
     Ok([python, script])
 }
@@ -73,12 +73,17 @@ pub(crate) fn run_quorum() -> Done {
 /// Moves a tiered partition between the two. Kafka's test fixtures supply its remote storage plug-in.
 pub(crate) fn run_tiered() -> Done {
     println!("==> a tiered partition between Apache Kafka {} and Weir", kafka::NEWEST);
+    let classes = tiered_classes()?;
+    run_script("tiered.py", &[&program()?, &empty_home()?.display().to_string(), &classes])
+}
+
+/// The class path of Kafka with its test fixtures.
+pub(crate) fn tiered_classes() -> Result<String, String> {
     let libs = kafka::libs_of(kafka::NEWEST)?;
     let fixtures = ["kafka-storage", "kafka-clients"]
         .map(|artifact| ("org.apache.kafka", artifact, kafka::NEWEST, "test-fixtures"));
     let home = top().join("target/compat/apache-kafka-fixtures").join(kafka::NEWEST);
-    let classes = format!("{}/*:{}/*", libs.display(), kafka::fetch(&home, &fixtures)?.display());
-    run_script("tiered.py", &[&program()?, &empty_home()?.display().to_string(), &classes])
+    Ok(format!("{}/*:{}/*", libs.display(), kafka::fetch(&home, &fixtures)?.display()))
 }
 
 /// One trouble after the other.
@@ -124,8 +129,6 @@ pub(crate) fn run_apart(kills: u32) -> Done {
     {
         return run(kills);
     }
-    // Nothing can be fetched there.
-    kafka::libs_of(kafka::NEWEST).and_then(|_| script("mixed.py")).and_then(|_| program())?;
     let me = std::env::current_exe().map_err(|error| error.to_string())?.display().to_string();
     let again = format!("{OWN_NETWORK} && {APART}=1 exec \"$0\" mixed --kills {kills}");
     steps::run("unshare", &["--net", "sh", "-c", &again, &me])

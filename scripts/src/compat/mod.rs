@@ -18,5 +18,6 @@ pub(crate) mod quotas;
 pub(crate) mod secured_cluster;
 pub(crate) mod security;
 pub(crate) mod shadow;
+pub(crate) mod suite_sources;
 pub(crate) mod suites;
 pub(crate) mod tiered;

@@ -1,14 +1,14 @@
 //! OAUTHBEARER with real clients and a token server on loopback (`engine/weir/tests/compat/oauth.py`).
 
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top, works};
+use crate::tools::python;
 
 fn python() -> Result<String, String> {
     if !works("openssl", &["version"]) {
         return Err("there is no openssl".to_owned());
     }
-    install_python("python-confluent", &["confluent-kafka"])
+    python::CLIENTS.interpreter()
 }
 
 fn run_script(python: &str, arguments: &[&str]) -> Done {

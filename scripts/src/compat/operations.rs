@@ -1,8 +1,8 @@
 //! `cargo xtask procedures`, `configurations` and `releases`: operational tests on real processes.
 
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 use std::path::Path;
 
 /// The commit of every release, oldest first.
@@ -33,7 +33,7 @@ pub(crate) fn releases(only: &str) -> Done {
 }
 
 fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
-    let python = match install_python("python-operations", &["confluent-kafka"]) {
+    let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,
         Err(why) => {
             println!("    skipped: {script}: {why}");

@@ -2,9 +2,9 @@
 //! engine/weir/tests/compat/quotas.py compare the rates that real clients reach under quotas.
 
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::server_process::with_started;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 use std::path::Path;
 use testkit::Command;
 use testkit::free_address;
@@ -29,7 +29,7 @@ fn settings(plaintext: &str, sasl: &str, controller: &str) -> String {
 
 /// Runs the comparison with the weir in `programs`, or else with a debug build.
 pub(crate) fn run(programs: Option<&Path>) -> Done {
-    let python = match install_python("python-operations", &["confluent-kafka"]) {
+    let python = match python::CLIENTS.interpreter() {
         Ok(python) => python,
         Err(why) => {
             println!("    skipped: the comparison of quotas: {why}");

@@ -2,13 +2,13 @@
 //! it.
 
 use crate::support::kafka;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 
 pub(crate) fn run() -> Done {
     println!("==> a shadow of Apache Kafka {}", kafka::NEWEST);
     let libs = kafka::libs_of(kafka::NEWEST)?;
-    let python = install_python("python-confluent", &["confluent-kafka"])?;
+    let python = python::CLIENTS.interpreter()?;
     steps::build_programs(&["weir"])?;
     let weir = top().join("target/debug/weir").display().to_string();
     let script = top().join("engine/weir/tests/compat/shadow.py").display().to_string();

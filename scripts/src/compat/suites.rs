@@ -13,17 +13,16 @@ use crate::compat::mixed_cluster;
 use crate::compat::secured_cluster::{self, PASSWORD, SecuredCluster, USER};
 use crate::compat::security;
 use crate::compat::shadow;
+use crate::compat::suite_sources::{self, LIST, at};
 use crate::support::kafka;
-use crate::support::python::install_python;
-use crate::support::steps::{self, Done, top, works};
+use crate::support::steps::{self, Done, top};
+use crate::tools::python;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Instant;
 use testkit::Command;
 use testkit::free_address;
-
-const LIST: &str = "engine/weir/tests/compat/suites.toml";
 
 /// librdkafka's tests once more, with consumers of the consumer protocol (KIP-848).
 const LIBRDKAFKA_CONSUMER: &str = "librdkafka-consumer";
@@ -225,7 +224,7 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     let results = match suite {
         "librdkafka" => librdkafka(&expected, &home, &data, only, "classic"),
         LIBRDKAFKA_CONSUMER => librdkafka(&expected, &home, &data, only, "consumer"),
-        "kgo" => franz_go::run(&expected.package, &expected.version, &home, &data, only),
+        "kgo" => franz_go::run(&expected.package, &suite_sources::of(suite)?, &data, only),
         "streams-smoke" => java_suites::streams_smoke(&home, &data, only),
         "log-compaction-tester" => java_suites::log_compaction(&home, &data, only),
         "connect" => connect::run(&home, &data, only),
@@ -242,88 +241,6 @@ pub(crate) fn run(suite: &str, only: &str) -> Done {
     if failed.is_empty() { Ok(()) } else { Err(format!("{suite}: failed: {failed:?}")) }
 }
 
-fn at(dir: &Path, program: &str, args: &[&str]) -> Done {
-    println!("    {program} {}", args.join(" "));
-    let log = std::fs::File::create(dir.join("build.log")).map_err(|error| error.to_string())?;
-    let errors = log.try_clone().map_err(|error| error.to_string())?;
-    let status = Command::new(program)
-        .args(args)
-        .current_dir(dir)
-        .stdin(Stdio::null())
-        .stdout(log)
-        .stderr(errors)
-        .status()
-        .map_err(|error| format!("{program}: {error}"))?;
-    if status.success() {
-        return Ok(());
-    }
-    Err(format!("{program} {} failed: {status}; see {}/build.log", args.join(" "), dir.display()))
-}
-
-/// The sources of a crate, as cargo fetched them.
-fn fetch_crate(home: &Path, package: &str, version: &str) -> Result<PathBuf, String> {
-    let project = home.join("fetch");
-    let manifest = format!(
-        "[package]\nname = \"fetch\"\nversion = \"0.0.0\"\nedition = \"2021\"\n[lib]\npath = \"lib.rs\"\n\
-         [dependencies]\n{package} = {{ version = \"={version}\", default-features = false }}\n[workspace]\n"
-    );
-    let made = std::fs::create_dir_all(&project)
-        .and_then(|()| std::fs::write(project.join("Cargo.toml"), manifest))
-        .and_then(|()| std::fs::write(project.join("lib.rs"), ""));
-    made.map_err(|error| format!("{}: {error}", project.display()))?;
-    let output = Command::new("cargo")
-        .args(["metadata", "--format-version", "1"])
-        .current_dir(&project)
-        .output()
-        .map_err(|error| format!("cargo: {error}"))?;
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)
-        .map_err(|_| format!("cargo cannot fetch {package} {version}"))?;
-    let packages = metadata["packages"].as_array().cloned().unwrap_or_default();
-    let found = packages.iter().find(|p| p["name"] == package);
-    let path = found.and_then(|p| p["manifest_path"].as_str()).map(PathBuf::from);
-    let path = path.and_then(|path| path.parent().map(Path::to_owned));
-    path.ok_or_else(|| format!("{package} {version} was not fetched"))
-}
-
-fn copy_dir(from: &Path, to: &Path) -> Done {
-    let _ = std::fs::remove_dir_all(to);
-    let (from, to) = (from.display().to_string(), to.display().to_string());
-    if works("cp", &["-r", &from, &to]) {
-        Ok(())
-    } else {
-        Err(format!("cannot copy {from} to {to}"))
-    }
-}
-
-/// librdkafka as the published rdkafka-sys crate has it, built; the directory of its sources.
-pub(crate) fn librdkafka_source() -> Result<PathBuf, String> {
-    let expected = Expected::read("librdkafka")?;
-    let home = top().join("target/compat/librdkafka");
-    std::fs::create_dir_all(&home).map_err(|error| format!("{}: {error}", home.display()))?;
-    let source = home.join(format!("librdkafka-{}", expected.version));
-    let config = std::fs::read_to_string(source.join("Makefile.config")).unwrap_or_default();
-    let has_features =
-        ["WITH_RAPIDJSON=\ty", "WITH_SSL=\ty"].iter().all(|line| config.contains(line));
-    if !source.join("src/librdkafka.a").exists() || !has_features {
-        if !Path::new("/usr/include/openssl/ssl.h").exists() && !steps::install_debian("libssl-dev")
-        {
-            return Err("librdkafka's tests need OpenSSL; install libssl-dev".into());
-        }
-        // Some of its tests read statistics with it.
-        let header = Path::new("/usr/include/rapidjson/schema.h");
-        if !header.exists() && !steps::install_debian("rapidjson-dev") {
-            return Err("librdkafka's tests need RapidJSON; install rapidjson-dev".into());
-        }
-        let fetched = fetch_crate(&home, &expected.package, &expected.version)?;
-        copy_dir(&fetched.join("librdkafka"), &source)?;
-        at(&source, "./configure", &["--disable-gssapi", "--enable-ssl", "--disable-curl"])?;
-        for dir in ["src", "src-cpp"] {
-            at(&source, "make", &["-C", dir, "all", "-j2"])?;
-        }
-    }
-    Ok(source)
-}
-
 /// librdkafka's test-runner.
 fn librdkafka(
     expected: &Expected,
@@ -332,7 +249,7 @@ fn librdkafka(
     only: &str,
     group_protocol: &str,
 ) -> Result<BTreeMap<String, bool>, String> {
-    let source = librdkafka_source()?;
+    let source = suite_sources::librdkafka()?;
     // Whose features the tests count on.
     let kafka_version = if group_protocol == "classic" { "3.9.0" } else { "4.0.0" };
     let tests = source.join("tests");
@@ -438,25 +355,7 @@ fn kafka_python(
     data: &Path,
     only: &str,
 ) -> Result<BTreeMap<String, bool>, String> {
-    let tools =
-        ["pytest", "pytest-timeout", "pytest-mock", "py", "python-snappy", "lz4", "zstandard"];
-    let python = install_python("python-suite", &tools)?;
-    let name = format!("kafka_python-{}", expected.version);
-    let source = home.join(&name);
-    if !source.join("test/service.py").exists() {
-        let package = format!("{}=={}", expected.package, expected.version);
-        let pip =
-            ["-m", "pip", "download", "--quiet", "--no-deps", "--no-binary", ":all:", &package];
-        at(home, &python, &pip)?;
-        at(home, "tar", &["xzf", &format!("{name}.tar.gz")])?;
-        // The distribution leaves out what starts servers; ours runs already.
-        let write = |file: &str, text: &str| std::fs::write(source.join(file), text);
-        write("test/__init__.py", "")
-            .and_then(|()| write("test/service.py", SERVICE))
-            .and_then(|()| std::fs::create_dir_all(source.join("servers/4.1.0/kafka-bin")))
-            .and_then(|()| std::fs::create_dir_all(source.join("servers/4.1.0/resources")))
-            .map_err(|error| format!("{}: {error}", source.display()))?;
-    }
+    let (python, source) = (python::PYTEST.interpreter()?, suite_sources::of("kafka-python")?);
     let listen = free_address();
     let args = [
         "--node.id=0",
@@ -506,7 +405,6 @@ fn run_pytest_secured(
     }
     command
         .args(["-p", "secured_cluster_plugin"])
-        .env_remove("KAFKA_URI")
         .envs([("CLUSTER_USER", USER), ("CLUSTER_PASSWORD", PASSWORD)])
         .env("CLUSTER_DIRECTORY", &cluster.directory)
         .env("CLUSTER_PROGRAM", secured_cluster::program());
@@ -539,11 +437,6 @@ fn run_pytest(
     Ok(results)
 }
 
-const SERVICE: &str = "class ExternalService:\n    def __init__(self, host, port):\n        \
-                       self.host, self.port = host, port\n    def open(self): pass\n    \
-                       def close(self): pass\n    def stop(self): pass\n    \
-                       def dump_logs(self): pass\n\n\nclass SpawnedService(ExternalService):\n    pass\n";
-
 /// The tests of a published Rust crate.
 fn crate_tests(
     expected: &Expected,
@@ -551,17 +444,7 @@ fn crate_tests(
     data: &Path,
     only: &str,
 ) -> Result<BTreeMap<String, bool>, String> {
-    let source = home.join(format!("{}-{}", expected.package, expected.version));
-    if !source.join("Cargo.toml").exists() {
-        let fetched = fetch_crate(home, &expected.package, &expected.version)?;
-        copy_dir(&fetched, &source)?;
-        let manifest = source.join("Cargo.toml");
-        let text = std::fs::read_to_string(&manifest).map_err(|error| error.to_string())?;
-        std::fs::write(&manifest, text + "\n[workspace]\n").map_err(|error| error.to_string())?;
-        // It is to be built by the compiler that there is.
-        let _ = std::fs::remove_file(source.join("rust-toolchain.toml"));
-        let _ = std::fs::remove_file(source.join("Cargo.lock"));
-    }
+    let source = suite_sources::of(&expected.package)?;
     // Some tests look for Kafka's own port and first id, whatever they are told.
     let args = [
         "--listen=127.0.0.1:9092",

@@ -1,19 +1,17 @@
 //! `cargo xtask tiered`: three brokers and real clients on a real S3 server, through crashes and a
 //! restore (`engine/weir/tests/operations/tiered_storage.py`).
 
-use crate::support::install;
-use crate::support::python::install_python;
 use crate::support::steps::{self, Done, top, works};
+use crate::tools::{install, python};
 use std::path::{Path, PathBuf};
 
 const SCRIPT: &str = "engine/weir/tests/operations/tiered_storage.py";
 /// Conditional writes were not atomic in SeaweedFS 4.16.
-const PACKAGE: &str = "seaweedfs>=4.18";
+const PACKAGE: &str = "seaweedfs=4.18";
 
 /// Runs the test with the weir in `programs`, or else with a debug build.
 pub(crate) fn run(programs: Option<&Path>) -> Done {
-    let tools = seaweedfs()
-        .and_then(|weed| Ok((weed, install_python("python-operations", &["confluent-kafka"])?)));
+    let tools = seaweedfs().and_then(|weed| Ok((weed, python::CLIENTS.interpreter()?)));
     let (weed, python) = match tools {
         Ok(tools) => tools,
         Err(why) => {
@@ -29,19 +27,19 @@ pub(crate) fn run(programs: Option<&Path>) -> Done {
 }
 
 /// Finds SeaweedFS on the `PATH`, or installs it from conda-forge.
-fn seaweedfs() -> Result<PathBuf, String> {
+pub(crate) fn seaweedfs() -> Result<PathBuf, String> {
     if let Ok(path) = steps::output("sh", &["-c", "command -v weed"]) {
         return Ok(path.into());
     }
     let home = top().join("target/compat/seaweedfs");
     let prefix = home.join("env").display().to_string();
-    install::once(&home, || {
+    install::once(&home, PACKAGE, || {
         if !works("micromamba", &["--version"]) {
             return Err("put SeaweedFS's weed or micromamba on the PATH".to_owned());
         }
         let channel = ["--override-channels", "--channel", "conda-forge"];
         let create = ["create", "--yes", "--quiet", "--prefix", &prefix, PACKAGE];
-        steps::run("micromamba", &[&create[..], &channel].concat())
+        install::download(&home, "micromamba", &[&create[..], &channel].concat())
     })?;
     Ok(home.join("env/bin/weed"))
 }

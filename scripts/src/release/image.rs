@@ -4,11 +4,14 @@
 //! the configuration, so the archive and `docker build` describe the same image.
 
 use crate::release::licences;
-use crate::support::python::install_python;
+use crate::support::isolation;
 use crate::support::steps::{self, Done, top};
+use crate::tools::{install, python};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
+const ASSEMBLE: &str = "deploy/image/assemble.sh";
+const PACKAGES_HOME: &str = "target/compat/image";
 const PACKED_BYTES_MAX: u64 = 40_000_000;
 /// Testcontainers for Node and Python read a tag as a version of Confluent Platform, and choose
 /// KRaft from it.
@@ -41,6 +44,24 @@ pub(crate) fn has_debian_packages() -> bool {
     steps::works("apt-get", &["--version"])
 }
 
+/// Downloads the current versions of the Debian packages that the image contains.
+pub(crate) fn download_packages() -> Done {
+    if !has_debian_packages() {
+        return Ok(());
+    }
+    let run = std::process::id().to_string();
+    let (script, dir) = (text(&top().join(ASSEMBLE)), text(&packages()));
+    // The process id is the pin, so that each run downloads once.
+    install::once(&top().join(PACKAGES_HOME), &run, || {
+        let _ = std::fs::remove_dir_all(&dir);
+        install::download(&top(), &script, &["--download", &dir])
+    })
+}
+
+fn packages() -> PathBuf {
+    top().join(PACKAGES_HOME).join("packages")
+}
+
 /// The licences of the crates in the image's `weir`.
 pub(crate) fn third_party_licences() -> Result<String, String> {
     licences::of_programs(&["weir"], &steps::output("rustc", &["--print", "host-tuple"])?)
@@ -49,8 +70,11 @@ pub(crate) fn third_party_licences() -> Result<String, String> {
 fn write_layout(weir: &Path, stage: &Path) -> Done {
     let (licences, layer) = (stage.join("licences"), stage.join("layer.tar"));
     steps::write(&licences, &third_party_licences()?)?;
-    let assemble = text(&top().join("deploy/image/assemble.sh"));
-    steps::run(&assemble, &[&text(weir), &text(&licences), &text(&layer)])?;
+    if !isolation::is_entered() {
+        download_packages()?;
+    }
+    let paths = [weir, &licences, &layer, &packages()].map(text);
+    steps::run(&text(&top().join(ASSEMBLE)), &paths.each_ref().map(String::as_str))?;
     let unpacked_digest = format!("sha256:{}", sha256(&layer)?);
     steps::run("gzip", &["--no-name", &text(&layer)])?;
     let layer = add_blob(stage, &stage.join("layer.tar.gz"), "layer.v1.tar+gzip")?;
@@ -194,7 +218,7 @@ fn run_script(
     build_profile: impl Fn() -> Result<&'static str, String>,
 ) -> Done {
     let python = match steps::output("id", &["-u"])? == "0" && has_debian_packages() {
-        true => install_python("python-containers", &["PyYAML", "confluent-kafka"]),
+        true => python::CLIENTS.interpreter(),
         false => Err("containers need root, and the image needs Debian's packages".to_owned()),
     };
     let Ok(python) = python.inspect_err(|why| println!("    skipped: {script}: {why}")) else {

@@ -5,12 +5,15 @@ use crate::release::deb_test;
 use crate::release::dist::{self, PROGRAMS, text};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done, top};
+use crate::tools::install;
 use std::path::Path;
 use std::process::Stdio;
 use testkit::Command;
 
 /// The README's command, with a shorter measurement.
 const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";
+/// The prefix into which `install_from_git` installs.
+const FROM_GIT: &str = "target/compat/install-from-git";
 
 pub(crate) fn run() -> Done {
     let home = std::env::temp_dir().join(format!("weir-install-{}", std::process::id()));
@@ -29,13 +32,9 @@ fn install_and_run(home: &Path) -> Done {
     }
     deb_test::test_built(Path::new(&archive), &unpacked.join("bin"), "")?;
     let commit = steps::output("git", &["rev-parse", "HEAD"])?;
-    let url = format!("file://{}", text(&top()));
-    // The same target directory lets cargo reuse the third-party crates of the archive's build.
-    let (root, target) = (text(&installed), text(&steps::target_dir()?));
-    let install = ["install", "--quiet", "--locked", "--git", &url, "--rev", &commit];
-    let places = ["--root", &root, "--target-dir", &target];
-    steps::run("cargo", &[&install[..], &places, &PROGRAMS].concat())?;
-    for prefix in [unpacked, installed] {
+    install_as_the_readme_says(&installed)?;
+    install_from_git()?;
+    for prefix in [unpacked, installed, top().join(FROM_GIT)] {
         for program in PROGRAMS {
             let version = steps::output(&text(&prefix.join("bin").join(program)), &["--version"])?;
             if !version.contains(&commit[..7]) {
@@ -47,6 +46,29 @@ fn install_and_run(home: &Path) -> Done {
         }
     }
     Ok(())
+}
+
+/// The README's install command, without its comment.
+fn readme_command() -> Result<String, String> {
+    let readme = steps::read(&top().join("README.md"))?;
+    let line = readme.lines().find(|line| line.starts_with("cargo install "));
+    let line = line.ok_or("README.md has no line that starts with `cargo install`")?;
+    Ok(line.split(" #").next().unwrap_or(line).trim().to_owned())
+}
+
+fn install_as_the_readme_says(prefix: &Path) -> Done {
+    steps::run_with_env("sh", &["-c", &readme_command()?], &[("CARGO_INSTALL_ROOT", prefix)])
+}
+
+/// Installs HEAD with `cargo install --git`, which does not work offline.
+pub(crate) fn install_from_git() -> Done {
+    let (commit, home) = (steps::output("git", &["rev-parse", "HEAD"])?, top().join(FROM_GIT));
+    install::once(&home, &commit, || {
+        let (url, root) = (format!("file://{}", text(&top())), text(&home));
+        let install = ["install", "--quiet", "--locked", "--git", &url, "--rev", &commit];
+        let places = ["--root", &root, "--target-dir", "build"];
+        install::download(&home, "cargo", &[&install[..], &places, &PROGRAMS].concat())
+    })
 }
 
 fn run_main_job(prefix: &Path, denies_io_uring: bool) -> Done {

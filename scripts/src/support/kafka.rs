@@ -1,8 +1,8 @@
 //! Downloads Apache Kafka from Maven Central and runs its broker and tools.
 
-use crate::support::install;
 use crate::support::server_process::{PARTITIONS, empty_home, with_started};
 use crate::support::steps::{self, Done, top};
+use crate::tools::install;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
@@ -41,7 +41,7 @@ type Artifact<'a> = (&'a str, &'a str, &'a str, &'a str);
 /// As `libs`.
 pub(crate) fn fetch(home: &Path, wanted: &[Artifact<'_>]) -> Result<PathBuf, String> {
     let libs = home.join("libs");
-    install::once(home, || download(home, wanted, &libs))?;
+    install::once(home, &format!("{wanted:?}"), || download(home, wanted, &libs))?;
     Ok(libs)
 }
 
@@ -70,7 +70,7 @@ fn download(home: &Path, wanted: &[Artifact<'_>], libs: &Path) -> Done {
     steps::write(&home.join("pom.xml"), &manifest)?;
     let file = home.join("pom.xml").display().to_string();
     let to = format!("-DoutputDirectory={}", libs.display());
-    steps::run("mvn", &["-q", "-B", "-f", &file, "dependency:copy-dependencies", &to])
+    install::download(home, "mvn", &["-q", "-B", "-f", &file, "dependency:copy-dependencies", &to])
 }
 
 /// `bin/kafka-run-class.sh` and `bin/kafka-acls.sh` in a directory laid out as Kafka's releases, with its jars beside it.

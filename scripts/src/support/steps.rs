@@ -1,5 +1,6 @@
 //! Runs commands, reports their progress, and finds files.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Instant;
@@ -35,6 +36,12 @@ pub(crate) fn run_with_env(program: &str, args: &[&str], env: &[(&str, &Path)]) 
     }
     println!("    {:.1} s", start.elapsed().as_secs_f64());
     Ok(())
+}
+
+/// Replaces this process with a command line. It returns only an error.
+pub(crate) fn exec(line: &[OsString]) -> String {
+    let Some((program, args)) = line.split_first() else { return "name a command".to_owned() };
+    format!("{}: {}", program.display(), Command::new(program).args(args).exec())
 }
 
 /// Set in the environment of a check's jobs: the test build has produced every program.
@@ -110,12 +117,6 @@ pub(crate) fn make_executable(script: &Path) -> Done {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755))
         .map_err(|error| format!("{}: {error}", script.display()))
-}
-
-/// Installs one of Debian's packages, where that can be done.
-pub(crate) fn install_debian(package: &str) -> bool {
-    let install = format!("DEBIAN_FRONTEND=noninteractive apt-get install -y {package}");
-    works("sh", &["-c", &format!("{install} || {{ apt-get update && {install}; }}")])
 }
 
 /// Runs a command quietly; true if it succeeded.

@@ -33,6 +33,13 @@ pub(crate) struct Options {
     trial: bool,
 }
 
+impl Options {
+    /// Whether a chosen scenario runs Apache Kafka.
+    pub(crate) fn needs_kafka(&self) -> bool {
+        self.names.iter().any(|name| ["all", "kafka", "replicas", "plan-kafka"].contains(&&**name))
+    }
+}
+
 fn names() -> Vec<&'static str> {
     std::iter::once("all").chain(SCENARIOS.map(|(name, _)| name)).collect()
 }

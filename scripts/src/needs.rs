@@ -1,0 +1,134 @@
+//! The tools that each verb installs before it loses the network.
+
+use crate::bench::{regressions, tansu};
+use crate::check::{self, python_lint};
+use crate::compat::operations::RELEASES;
+use crate::compat::{
+    alerts, connect, franz_go, java_suites, mixed_cluster, suite_sources, suites, tiered,
+};
+use crate::release::{image, install_test};
+use crate::support::kafka;
+use crate::tools::install::{self, Tool, tool};
+use crate::tools::{crates, debian, node, python};
+use crate::verbs::{Verb, Xtask};
+use clap::Parser as _;
+
+/// The tools of a verb that runs tests, simulations or benchmarks. The other verbs return `None`,
+/// and keep the machine's network.
+pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
+    let clients = || python::CLIENTS.tool();
+    let kafka_if = |is_needed: bool| is_needed.then(newest_kafka);
+    let mut tools = match verb {
+        Verb::DenyIoUring { .. } | Verb::Dist { .. } | Verb::ImageLicences | Verb::Tidy => {
+            return None;
+        }
+        Verb::Audit
+        | Verb::Isolated { .. }
+        | Verb::Attack
+        | Verb::Sim { .. }
+        | Verb::Kill { .. }
+        | Verb::PowerCut { .. }
+        | Verb::Overload { .. }
+        | Verb::Mutants { .. }
+        | Verb::Soak { .. } => Vec::new(),
+        Verb::Check(options) => return Some(of_check(options)),
+        Verb::ImageTest { .. } => vec![clients(), tool(image::download_packages)],
+        Verb::DebTest { .. } => vec![tool(image::download_packages)],
+        Verb::InstallTest => {
+            vec![tool(image::download_packages), tool(install_test::install_from_git)]
+        }
+        Verb::Compat { suite: None, .. } => {
+            let old =
+                [python::KAFKA_PYTHON_2_0, python::KAFKA_PYTHON_2_3].map(python::Python::tool);
+            [clients(), tool(node::modules)].into_iter().chain(old).collect()
+        }
+        Verb::Compat { suite: Some(suite), .. } => of_suite(suite),
+        Verb::Procedures { .. } | Verb::ExactlyOnce { .. } => vec![clients()],
+        Verb::Configurations { kafka: is_needed, .. } | Verb::Fidelity { java: is_needed } => {
+            kafka_if(*is_needed).into_iter().chain([clients()]).collect()
+        }
+        Verb::Alerts { .. } => vec![clients(), tool(alerts::install_prometheus)],
+        Verb::Quotas { .. } | Verb::Mixed { .. } => vec![clients(), newest_kafka()],
+        Verb::Tiered { .. } => vec![clients(), tool(tiered::seaweedfs)],
+        Verb::Releases { .. } => {
+            let sources = RELEASES.map(|commit| tool(move || crates::of_commit(commit)));
+            sources.into_iter().chain([clients()]).collect()
+        }
+        Verb::Differential { .. } => vec![newest_kafka()],
+        Verb::Chaos { .. } => {
+            vec![clients(), tool(|| franz_go::build_witness(&suites::franz_go()?))]
+        }
+        Verb::Bench { counts: true, .. } => Vec::new(),
+        Verb::Bench { compare: Some(commit), .. } => {
+            let commit = commit.clone();
+            vec![tool(move || crates::of_commit(&commit))]
+        }
+        Verb::Bench { scenario: None, .. } => vec![tool(regressions::install_valgrind)],
+        Verb::Bench { scenario: Some(scenario), .. } => match scenario.as_str() {
+            "kafka" | "replicas" => vec![newest_kafka()],
+            "librdkafka" => vec![tool(suite_sources::librdkafka)],
+            "tansu" => vec![tool(suite_sources::librdkafka), tool(tansu::program)],
+            _ => Vec::new(),
+        },
+        Verb::Profile { .. } => vec![tool(|| debian::ensure(&[("perf --version", "linux-perf")]))],
+        Verb::Results(options) => kafka_if(options.needs_kafka()).into_iter().collect(),
+    };
+    tools.push(tool(crates::of_checkout));
+    Some(tools)
+}
+
+fn newest_kafka() -> Tool {
+    tool(|| kafka::libs_of(kafka::NEWEST))
+}
+
+fn of_suite(suite: &str) -> Vec<Tool> {
+    let (clients, name) = (python::CLIENTS.tool(), suite.to_owned());
+    let source = tool(move || suite_sources::of(&name));
+    match suite {
+        "oauth" | "shadow" | "mixed" | "controllers" | "quorum" => vec![clients, newest_kafka()],
+        "tiered" => vec![clients, tool(mixed_cluster::tiered_classes)],
+        "java-groups" => vec![newest_kafka()],
+        "secure" | "java-tools" => vec![tool(kafka::libs)],
+        "streams-smoke" => vec![tool(|| java_suites::classes(kafka::NEWEST))],
+        "log-compaction-tester" => vec![tool(|| java_suites::classes(kafka::VERSION))],
+        "connect" => vec![tool(connect::fetched), tool(kafka::libs)],
+        "kafka-python" => vec![source, python::PYTEST.tool()],
+        "librdkafka" | "librdkafka-consumer" => vec![source, tool(kafka::libs)],
+        _ => vec![source],
+    }
+}
+
+/// The tools of the check itself, and of each verb that it runs.
+fn of_check(options: &check::Options) -> Vec<Tool> {
+    let mut tools = vec![tool(crates::of_checkout)];
+    tools.extend(options.lints().then(|| tool(python_lint::install)));
+    for line in options.verbs() {
+        let parsed = Xtask::parse_from(["xtask"].iter().chain(line));
+        tools.extend(of(&parsed.verb).into_iter().flatten());
+    }
+    // The other installers may need these packages, such as npm.
+    let system = options.runs_all_tests().then(|| tool(debian::of_tests));
+    vec![tool(move || {
+        install::all(system.as_slice());
+        install::all(&tools);
+        Ok(())
+    })]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_verb_that_a_check_runs_is_valid_and_confined() {
+        for check in ["check", "check --quick", "check --long"] {
+            let verb = Xtask::parse_from(["xtask"].into_iter().chain(check.split(' '))).verb;
+            assert!(of(&verb).is_some());
+            let Verb::Check(options) = verb else { panic!("{check}") };
+            for line in options.verbs() {
+                let parsed = Xtask::try_parse_from(["xtask"].iter().chain(line));
+                assert!(parsed.is_ok_and(|parsed| of(&parsed.verb).is_some()), "{line:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The virtual environments of Python programs. Each lists its dependencies too, with exact versions.
+
+use crate::support::steps::top;
+use crate::tools::install;
+
+const CODECS: &str = "cramjam==2.15.1 lz4==4.4.5 python-snappy==0.7.3 zstandard==0.26.0";
+
+/// A virtual environment in `target/compat`.
+#[derive(Clone, Copy)]
+pub(crate) struct Python {
+    name: &'static str,
+    pins: &'static [&'static str],
+}
+
+/// The current clients, which the operational suites use too.
+pub(crate) const CLIENTS: Python = Python {
+    name: "python-clients",
+    pins: &[
+        "aiokafka==0.15.0 confluent-kafka==2.16.2 kafka-python==3.0.13 PyYAML==6.0.5",
+        "async-timeout==5.0.1 packaging==26.4 typing_extensions==4.16.0",
+        CODECS,
+    ],
+};
+pub(crate) const KAFKA_PYTHON_2_0: Python =
+    Python { name: "kafka-python-2.0", pins: &["kafka-python==2.0.2 six==1.17.0", CODECS] };
+pub(crate) const KAFKA_PYTHON_2_3: Python =
+    Python { name: "kafka-python-2.3", pins: &["kafka-python==2.3.0 six==1.17.0", CODECS] };
+pub(crate) const PYTEST: Python = Python {
+    name: "pytest",
+    pins: &[
+        "pytest==9.2.0 pytest-mock==3.17.0 pytest-timeout==2.4.0 py==1.11.0",
+        "iniconfig==2.3.1 packaging==26.4 pluggy==1.7.0 Pygments==2.21.1",
+        CODECS,
+    ],
+};
+pub(crate) const RUFF: Python = Python { name: "ruff", pins: &["ruff==0.17.8"] };
+pub(crate) const MYPY: Python = Python {
+    name: "mypy",
+    pins: &[
+        "mypy==2.5.0 ast_serialize==0.13.1 librt==0.17.0 mypy_extensions==1.2.0",
+        "pathspec==1.1.1 typing_extensions==4.16.0",
+    ],
+};
+
+impl Python {
+    /// The path of the interpreter. The first call installs the environment.
+    pub(crate) fn interpreter(self) -> Result<String, String> {
+        let home = top().join("target/compat").join(self.name);
+        let (python, pins) =
+            (home.join("env/bin/python").display().to_string(), self.pins.join(" "));
+        install::once(&home, &pins, || {
+            install::download(&home, "python3", &["-m", "venv", "--clear", "env"])?;
+            let pip = "-m pip install --quiet --no-deps --no-compile".split(' ');
+            install::download(&home, &python, &pip.chain(pins.split(' ')).collect::<Vec<_>>())
+        })?;
+        Ok(python)
+    }
+
+    pub(crate) fn tool(self) -> install::Tool {
+        install::tool(move || self.interpreter())
+    }
+}
