@@ -47,7 +47,7 @@ impl Broker {
             ("weir.tail.cache.bytes", "16777216"),
         ];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let config = broker::config::Config::from_pairs(pairs).expect("good settings");
+        let config = config::Config::from_pairs(pairs).expect("good settings");
         let (sender, receiver) = channel();
         let serving = runtime::thread::spawn("broker", None, move || {
             let ready = |addresses: &[SocketAddr], _| {

@@ -1,7 +1,7 @@
 //! The Kafka broker: connections, API handlers, shards, replication and configuration.
 //!
 //! This crate does the I/O for decisions that lower crates make. A module imports only those before
-//! it in this order: `observe`, `config`, `quotas`, `network`, `fetch`, `archive`, `partitions`,
+//! it in this order: `observe`, `quotas`, `network`, `fetch`, `archive`, `partitions`,
 //! `shard`, `cluster`, `replication`, `remote`, `metadata`, `coordinators`, `share_groups`, `shadow`,
 //! `state_snapshots`, `restore`, `api`, `server`.
 #![forbid(unsafe_code)]
@@ -9,7 +9,6 @@
 mod api;
 mod archive;
 mod cluster;
-pub mod config;
 mod coordinators;
 mod fetch;
 mod metadata;

@@ -4,11 +4,11 @@ use crate::admin::units::{display_bytes, display_seconds};
 use crate::admin::view::{View, print_json};
 use crate::serve;
 use crate::tools::{complain, on_runtime, say};
-use broker::config::Config;
 use broker::restore::{
     self, CheckOptions, CheckReport, Loss, RestoreOptions, RestoreReport, Severity,
 };
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use config::Config;
 use serde_json::json;
 use std::process::ExitCode;
 

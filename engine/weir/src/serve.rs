@@ -1,14 +1,14 @@
 //! `weir serve`: turns the command line into a configuration, and runs the broker.
 
 use crate::readiness;
-use broker::config::{
-    Config, Environment, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, mounted_config_file,
-    parse_log_format,
-};
-use broker::observe::logging::{self, Format, Level};
 use broker::server;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use config::logging::{self, Format, Level};
+use config::{
+    Config, Environment, Kind, LOG_FORMAT, SETTINGS, Sources, is_known, mounted_config_file,
+    parse_log_format,
+};
 use model::text::printable;
 use std::ffi::OsString;
 use std::io::Write;

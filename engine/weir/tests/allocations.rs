@@ -41,7 +41,7 @@ fn produce_and_fetch_allocate_nothing_per_request_once_warm() {
         ("weir.tail.cache.bytes", "4194304"),
     ];
     let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let config = broker::config::Config::from_pairs(pairs).unwrap();
+    let config = config::Config::from_pairs(pairs).unwrap();
     let serving = runtime::thread::spawn("broker", None, move || {
         let ready = |addresses: &[SocketAddr], _| sender.send(addresses[0]).unwrap();
         broker::server::run(config, Box::new(ready)).unwrap();

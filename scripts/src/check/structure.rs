@@ -21,7 +21,7 @@ const LONG_FUNCTIONS: &[(&str, usize)] =
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
-        "observe config quotas network fetch archive partitions shard cluster replication remote \
+        "observe quotas network fetch archive partitions shard cluster replication remote \
          metadata coordinators share_groups shadow state_snapshots restore api server",
     ),
     (

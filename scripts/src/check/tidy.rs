@@ -58,10 +58,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "coordinator",
             "quorum",
             "controller",
-            "properties",
             "bucket",
             "http",
             "tiering",
+            "config",
         ],
     ),
     (
@@ -78,6 +78,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "bucket",
             "http",
             "properties",
+            "config",
         ],
     ),
     ("engine/sim", &["model", "runtime", "storage", "partition", "coordinator", "wire"]),
@@ -85,11 +86,29 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "engine/sim_cluster",
         &[
             "model", "runtime", "wire", "client", "metadata", "broker", "sim", "bucket", "tiering",
-            "http",
+            "http", "config",
+        ],
+    ),
+    (
+        "engine/config",
+        &[
+            "auth",
+            "bucket",
+            "client",
+            "coordinator",
+            "metadata",
+            "model",
+            "properties",
+            "runtime",
+            "storage",
+            "transport",
         ],
     ),
     ("loadgen", &["model", "runtime", "wire", "client", "http", "weir", "properties"]),
-    ("benches", &["model", "runtime", "wire", "client", "storage", "partition", "broker"]),
+    (
+        "benches",
+        &["model", "runtime", "wire", "client", "storage", "partition", "broker", "config"],
+    ),
     ("scripts", &["testkit"]),
 ];
 

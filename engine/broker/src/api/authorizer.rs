@@ -5,8 +5,8 @@
 
 use crate::network::request::{Request, RequestPrincipal};
 use crate::observe::audit;
-use crate::observe::logging::{self, Level};
 use auth::acl::{CLUSTER, Kind, Operation};
+use config::logging::{self, Level};
 use controller::requests::ControllerRequest;
 use metadata::authorization::{Permits, Withheld};
 use metadata::image::MetadataImage;

@@ -3,7 +3,7 @@
 //! Changes of the cluster metadata are logged by the controller instead.
 
 use crate::network::request::Request;
-use crate::observe::logging::{Level, event, limited, line, put_field};
+use config::logging::{Level, event, limited, line, put_field};
 use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicRef};
 use wire::produce::{ProduceRequest, ProduceResult};

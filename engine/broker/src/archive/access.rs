@@ -3,10 +3,10 @@
 use crate::archive::cache::{CacheMemory, ChunkCache};
 use crate::archive::failure::Failure;
 use crate::archive::objects::Archive;
-use crate::config::RemoteConfig;
 use crate::fetch::throttle::Throttle;
-use crate::observe::logging::{info, warning};
 use bucket::{Bucket, ErrorKind, Store};
+use config::RemoteConfig;
+use config::logging::{info, warning};
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::spare_chunks::SpareChunks;

@@ -2,9 +2,9 @@
 //! then. So they do with a replica that fails alone, cannot be mended, or leads on a slow or full disk: it is told as lost.
 
 use crate::cluster::controllers;
-use crate::observe::logging::{info, warning};
 use crate::partitions::hosted_partition::Host;
 use crate::shard::shard::Shard;
+use config::logging::{info, warning};
 use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
 use runtime::{clock, timer};

@@ -2,11 +2,11 @@
 
 use crate::cluster::controllers;
 use crate::network::request::Request;
-use crate::observe::logging::warning_of;
 use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
 use auth::ANONYMOUS;
 use client::Connection;
+use config::logging::warning_of;
 use controller::Requester;
 use metadata::changes::{NewTopic, Refusal};
 use model::ErrorCode;

@@ -5,8 +5,8 @@
 
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
-use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
+use config::logging::{info, warning};
 use metadata::alterations::{RESOURCE_BROKER, SET, overridden_on_broker, setting_of};
 use model::ErrorCode;
 use runtime::timer;

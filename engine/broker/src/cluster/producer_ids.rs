@@ -1,8 +1,8 @@
 //! Producer ids of the cluster: the controllers give them out in blocks (KIP-730), one ahead of what is used.
 
 use crate::cluster::controllers;
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use model::ErrorCode;
 use runtime::timer;
 use std::ops::Range;

@@ -2,9 +2,9 @@
 
 use crate::cluster::member::Member;
 use crate::cluster::{controllers, directories};
-use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
 use client::Connection;
+use config::logging::{info, warning};
 use metadata::features::FEATURES;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicId};

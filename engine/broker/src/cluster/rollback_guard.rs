@@ -4,8 +4,8 @@
 
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use model::ErrorCode;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;

@@ -2,8 +2,8 @@
 
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::coordinators::stranded_offsets;
-use crate::observe::logging::{Level, event, line, put_field};
 use crate::shard::shard::Shard;
+use config::logging::{Level, event, line, put_field};
 use coordinator::{
     Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record,
 };

@@ -4,10 +4,10 @@
 //! It runs during startup, before any coordinator loads its partition, on a node that leads all partitions itself.
 //! `coordinator::relocation` decides what to write. A start that is killed or fails repeats the migration.
 
-use crate::observe::logging::{error, info};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::Shard;
+use config::logging::{error, info};
 use coordinator::{
     CollectedNames, LogRecord, NameRecords, PlannedBatch, StateTopic, legacy_partition_of_name,
     partition_of_name, plan_move,

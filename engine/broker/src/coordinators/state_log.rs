@@ -6,10 +6,11 @@
 //! error that makes them look for their coordinator anew.
 
 use crate::metadata::topics;
-use crate::observe::logging::{error, event, info, warning, warning_of, with_remedy};
+use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::{CoordinatorState, Shard};
+use config::logging::{error, event, info, warning, warning_of};
 use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
 use metadata::changes::NewTopic;
 use metadata::image::MetadataImage;

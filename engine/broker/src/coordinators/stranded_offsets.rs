@@ -6,8 +6,8 @@
 
 use crate::cluster::peers;
 use crate::coordinators::state_log::{StateLog, partition_for, step_at};
-use crate::observe::logging::{info, warning};
 use crate::shard::shard::Shard;
+use config::logging::{info, warning};
 use coordinator::{GroupCoordinator, legacy_partition_of_name};
 use model::ErrorCode;
 use runtime::timer;

@@ -4,11 +4,11 @@
 use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
-use crate::observe::logging::{event, warning};
 use crate::partitions::hosted_partition::Writer;
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
+use config::logging::{event, warning};
 use coordinator::{ClientVersion, Ending, Now, TransactionCoordinator, TransactionEffects};
 use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::{BrokerId, ErrorCode, LeaderEpoch, Marker, Producer, ProducerId, TopicPartition};

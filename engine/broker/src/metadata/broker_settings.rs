@@ -1,10 +1,10 @@
 //! The broker's settings as programs ask for them: Kafka's names, types and sources; beside our own settings those that
 //! say how this broker is, whatever anybody sets.
 
-use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
-use crate::config::listeners::Endpoint;
-use crate::config::{Kind, SETTINGS, Setting, of_listener};
 use crate::shard::node::{Node, ServedListener};
+use config::kafka_settings::{Class, KAFKA_SETTINGS};
+use config::listeners::Endpoint;
+use config::{Kind, SETTINGS, Setting, of_listener};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
 use metadata::effective_config::Source;
 use metadata::image::{DynamicValue, MetadataImage};

@@ -2,8 +2,8 @@
 //!
 //! These functions run on shard 0, and the caller holds the catalog's turn.
 
-use crate::observe::logging::error;
 use crate::shard::shard::Shard;
+use config::logging::error;
 use metadata::changes::Refusal;
 use metadata::image::MetadataImage;
 use model::{ErrorCode, Topic, TopicPartition};

@@ -1,8 +1,8 @@
 //! Creates the initial SCRAM users of a standalone broker, once. In a cluster, the controller does.
 
 use crate::metadata::topics::secure;
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use std::path::Path;
 use std::rc::Rc;
 use storage::directory::notes::{self, INITIAL_USERS_CREATED};

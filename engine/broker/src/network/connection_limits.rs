@@ -3,7 +3,7 @@
 //! Shards share this state behind a lock, which they take only when a connection opens or closes.
 #![allow(clippy::disallowed_types)]
 
-use crate::config::Config;
+use config::Config;
 use metadata::alterations::{PER_IP, PER_IP_OVERRIDES};
 use metadata::image::MetadataImage;
 use metadata::topic_settings::address_limits;

@@ -4,7 +4,7 @@
 //! responses are delayed.
 
 use crate::network::shared_budget::{HeldBytes, ShardBudget, SharedBudget};
-use crate::observe::logging::warning_of;
+use config::logging::warning_of;
 use runtime::budget::{Budget, Held};
 use runtime::clock::{self, Nanos};
 use runtime::timer;

@@ -1,8 +1,8 @@
 //! The log lines about clients and metadata that brokers and controllers have in common.
 
-use crate::observe::logging::{self, Level, event, limited, put_field};
 use auth::Identity;
 use auth::acl::{Kind, Operation};
+use config::logging::{self, Level, event, limited, put_field};
 use controller::Event;
 use std::net::SocketAddr;
 use transport::authenticator::Attempt;

@@ -1,7 +1,7 @@
 //! Deletes a partition's oldest records: for DeleteRecords, for retention, or only from the local disk.
 
-use crate::observe::logging::{info, warning};
 use crate::partitions::hosted_partition::HostedPartition;
+use config::logging::{info, warning};
 use model::{ErrorCode, Offset, Retention};
 use runtime::clock;
 use storage::StorageError;

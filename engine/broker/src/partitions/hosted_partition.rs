@@ -5,12 +5,12 @@
 //! form the next group.
 
 use crate::fetch::pending_requests::Token;
-use crate::observe::logging::{error, event, warning};
 use crate::observe::stages::{Stage, StageTimes};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
 use crate::partitions::tier::Tier;
+use config::logging::{error, event, warning};
 use metadata::effective_config::Flushing;
 use model::{
     BatchBuilder, BrokerId, ErrorCode, LeaderEpoch, Marker, Offset, ProducerId, RecordBatch,

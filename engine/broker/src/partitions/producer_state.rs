@@ -2,8 +2,8 @@
 //!
 //! A snapshot is written only once all it speaks of is durable: it never knows more than the log.
 
-use crate::observe::logging::warning;
 use crate::partitions::log_walk::{walk, walk_while};
+use config::logging::warning;
 use model::{Offset, RecordBatch};
 use partition::Producers;
 use runtime::clock;

@@ -5,7 +5,7 @@
 //! the file `remote` beside the log records the log start offset.
 
 use crate::archive::objects::StoredHead;
-use crate::observe::logging::warning;
+use config::logging::warning;
 use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
 use partition::{Aborted, GAP_MAX, Producers};
 use runtime::clock::{self, Nanos};

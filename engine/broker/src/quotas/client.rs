@@ -1,7 +1,7 @@
 //! The quotas that apply to one client id on one connection, and the accounting of its requests.
 
-use crate::config::QuotaWindows;
 use crate::quotas::meters::{Meter, Meters, Sharers, now_ms};
+use config::QuotaWindows;
 use metadata::quotas::{QuotaKind, Quotas};
 use runtime::clock;
 use std::cell::RefCell;

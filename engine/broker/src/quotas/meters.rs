@@ -3,9 +3,9 @@
 //! A connection looks its meters up once and keeps them. A request then takes only the lock of a meter.
 #![allow(clippy::disallowed_types)]
 
-use crate::config::QuotaWindows;
 use crate::observe::metrics::{label, put_header, put_metric};
 use crate::quotas::rate::SampledRate;
+use config::QuotaWindows;
 use metadata::quotas::QuotaKind;
 use runtime::{clock, random};
 use siphasher::sip128::{Hasher128 as _, SipHasher13};

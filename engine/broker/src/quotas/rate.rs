@@ -1,6 +1,6 @@
 //! A rate over sample windows, with the same bursts and throttle times as Kafka's quotas.
 
-use crate::config::QuotaWindows;
+use config::QuotaWindows;
 use std::collections::VecDeque;
 
 /// A recently throttled client may send at most this multiple of its quota.

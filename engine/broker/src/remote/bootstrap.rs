@@ -1,13 +1,13 @@
 //! Starts a replica from the bucket: a new or lagging follower, or a leader after an unclean election.
 
 use crate::archive::failure::Failure;
-use crate::observe::logging::{info, warning};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::tier;
 use crate::remote::agreement;
 use crate::replication::resync;
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
+use config::logging::{info, warning};
 use model::{LeaderEpoch, Offset};
 use partition::Producers;
 use std::rc::Rc;

@@ -4,10 +4,10 @@
 //! leader. The next pass starts again from the head, which every step leaves correct.
 
 use crate::archive::failure::Failure;
-use crate::observe::logging::warning;
 use crate::remote::compaction_pass::Pass;
 use crate::remote::leader::Leadership;
 use crate::shard::cleaning;
+use config::logging::warning;
 use metadata::effective_config::CompactionRules;
 use model::{Offset, try_at_once};
 use runtime::turns::Turn;

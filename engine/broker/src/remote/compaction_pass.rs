@@ -6,9 +6,9 @@
 
 use crate::archive::builder::ObjectBuilder;
 use crate::archive::failure::Failure;
-use crate::observe::logging::info;
 use crate::remote::leader::Leadership;
 use crate::shard::cleaning;
+use config::logging::info;
 use metadata::effective_config::CompactionRules;
 use model::limits::BATCH_HEADER_BYTES;
 use model::{Offset, ProducerId, RecordBatch};

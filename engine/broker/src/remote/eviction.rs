@@ -4,10 +4,10 @@
 //! values, and a consumer that read one there could miss its tombstone in the bucket.
 
 use crate::archive::failure::Failure;
-use crate::observe::logging::info;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::remote::{agreement, reads};
 use crate::shard::shard::Shard;
+use config::logging::info;
 use metadata::image::TopicImage;
 use model::{Offset, Retention};
 use runtime::clock;

@@ -4,8 +4,8 @@
 //! leader cannot pass the second step, because its followers no longer fetch from it.
 
 use crate::archive::failure::Failure;
-use crate::observe::logging::info;
 use crate::remote::leader::Leadership;
+use config::logging::info;
 use model::Retention;
 use runtime::clock;
 use std::time::Duration;

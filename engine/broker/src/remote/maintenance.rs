@@ -1,13 +1,13 @@
 //! Schedules the work on a shard's tiered partitions, with one task at a time for each.
 
 use crate::archive::failure::Failure;
-use crate::observe::logging::event;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::tier::{LeaderState, Stall, TierStatus};
 use crate::remote::compaction::Compaction;
 use crate::remote::leader::Leadership;
 use crate::remote::{bootstrap, compaction, eviction, garbage, topic_deletion, upload};
 use crate::shard::shard::Shard;
+use config::logging::event;
 use metadata::image::{MetadataImage, TopicImage};
 use model::{LeaderEpoch, Offset};
 use runtime::budget::Budget;
@@ -175,7 +175,7 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
     tier.report(|status| status.stall = stall);
     if let (Err(failure), Some(_)) = (result, stall) {
         shard.node.remote.count(&failure);
-        crate::observe::logging::warning_of!(
+        config::logging::warning_of!(
             None,
             "Tiering of the partition is paused, and its records stay local.",
             partition = hosted.name,

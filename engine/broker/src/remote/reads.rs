@@ -6,10 +6,10 @@
 
 use crate::archive::cache::{CachedChunk, Download, Progress};
 use crate::archive::failure::Failure;
-use crate::observe::logging::event;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use bucket::ErrorKind;
+use config::logging::event;
 use model::{ErrorCode, Offset, TopicPartition};
 use partition::Aborted;
 use runtime::buffer::SharedBytes;

@@ -5,8 +5,8 @@
 
 use crate::archive::failure::Failure;
 use crate::archive::objects::Archive;
-use crate::observe::logging::{info, warning, warning_of};
 use crate::shard::shard::Shard;
+use config::logging::{info, warning, warning_of};
 use model::{LeaderEpoch, TopicId, TopicPartition};
 use runtime::{clock, timer};
 use std::collections::BTreeMap;

@@ -5,10 +5,10 @@
 
 use crate::archive::builder::{NewObject, ObjectBuilder};
 use crate::archive::failure::Failure;
-use crate::observe::logging::{event, log_at};
 use crate::partitions::tier::Stall;
 use crate::remote::agreement::header_crc;
 use crate::remote::leader::Leadership;
+use config::logging::{event, log_at};
 use metadata::effective_config::TieringRules;
 use model::{LeaderEpoch, Offset};
 use partition::Producers;

@@ -2,11 +2,11 @@
 //! (KIP-497).
 
 use crate::cluster::{controllers, directories};
-use crate::observe::logging::warning_of;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::shard::shard::Shard;
 use client::Connection;
+use config::logging::warning_of;
 use model::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
 use partition::{Decision, LOOKS_UNTIL_SLOW};
 use runtime::timer;

@@ -1,8 +1,8 @@
 //! Checkpoints high watermarks, so that committed records are readable after a restart without
 //! waiting for other replicas.
 
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use model::{Offset, TopicPartition};
 use runtime::timer;
 use std::rc::Rc;

@@ -1,8 +1,9 @@
 //! Moves replicas between this broker's log directories (KIP-113), one at a time per shard.
 
-use crate::observe::logging::{error, info, partition_name};
+use crate::observe::partition_log::partition_name;
 use crate::shard::moves::Wanted;
 use crate::shard::shard::Shard;
+use config::logging::{error, info};
 use metadata::alterations::MOVE_RATE;
 use metadata::image::NOBODY;
 use model::{ErrorCode, TopicPartition};

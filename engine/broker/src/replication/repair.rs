@@ -10,10 +10,10 @@
 //! scratch; otherwise it returns as soon as another replica leads.
 
 use crate::cluster::{directories, peers};
-use crate::observe::logging::{error, warning};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::replication::resync;
 use crate::shard::shard::Shard;
+use config::logging::{error, warning};
 use model::{BrokerId, ErrorCode, Offset, RecordBatch, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::timer;

@@ -7,7 +7,6 @@
 
 use crate::cluster::peers;
 use crate::fetch::throttle::{self, At};
-use crate::observe::logging::{error, event, info, warning, warning_of};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::replicated::now_ms;
 use crate::replication::checkpoint;
@@ -19,6 +18,7 @@ use crate::replication::source_view::{self, View};
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use client::{Connection, Settings, end_offsets, start_offsets};
+use config::logging::{error, event, info, warning, warning_of};
 use model::{
     BatchBuilder, ErrorCode, LeaderEpoch, Offset, PartitionIndex, RecordBatch, TopicId, TopicName,
     TopicPartition, TopicRef,

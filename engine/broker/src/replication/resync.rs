@@ -3,9 +3,10 @@
 //! This is needed after a disk replacement, after irreparable corruption, or when the leader has
 //! lost more than the follower can truncate.
 
-use crate::observe::logging::{error, partition_name, warning};
+use crate::observe::partition_log::partition_name;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
+use config::logging::{error, warning};
 use metadata::image::MetadataImage;
 use model::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use runtime::{clock, timer};

@@ -5,12 +5,12 @@
 
 use crate::archive::failure::Failure;
 use crate::archive::objects::{Archive, read_owner};
-use crate::config::Config;
 use crate::restore::report::{CheckReport, Finding, Severity};
 use crate::restore::source::{Snapshot, Source, for_each, open_bucket};
 use crate::state_snapshots::format::{Header, MetadataEntry, OffsetsEntry};
 use crate::state_snapshots::slot::{metadata_key, offsets_key};
 use bucket::ErrorKind;
+use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};
 use runtime::clock;

@@ -1,7 +1,6 @@
 //! The steps of a restore: survey the bucket, fence the source cluster, and write the directory.
 
 use crate::archive::failure::Failure;
-use crate::config::Config;
 use crate::restore::fencing::Takeover;
 use crate::restore::group_offsets::{self, Coordinator};
 use crate::restore::plan::Plan;
@@ -11,6 +10,7 @@ use crate::restore::survey::{CONCURRENCY, Extent, Survey};
 use crate::restore::target::{self, Target};
 use crate::state_snapshots::format::{ClusterEntry, MetadataEntry};
 use crate::state_snapshots::slot::{metadata_key, offsets_key};
+use config::Config;
 use metadata::topic_settings::is_internal;
 use model::{Offset, TopicPartition};
 use runtime::clock;

@@ -2,9 +2,9 @@
 
 use crate::archive::failure::Failure;
 use crate::archive::objects::{Archive, StoredHead, read_owner};
-use crate::config::Config;
 use crate::state_snapshots::format::{self, Header};
 use bucket::{Bucket, Store, Version};
+use config::Config;
 use metadata::tiering_settings::STORE_URL;
 use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{PartitionIndex, TopicId, TopicPartition};

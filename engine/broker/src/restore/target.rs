@@ -3,8 +3,8 @@
 //! The files are built in a subdirectory, and then moved up with the superblock last. A broker refuses
 //! a directory that has this subdirectory and no superblock, so it never serves a partial restore.
 
-use crate::config::Config;
 use crate::partitions::tier;
+use config::Config;
 use coordinator::LogRecord;
 use model::{BatchBuilder, Compression, LeaderEpoch, LogSettings, RecordBatch, TopicPartition};
 use partition::Producers;

@@ -1,10 +1,10 @@
 //! Binds a node's listeners, and derives the addresses that it advertises.
 
-use crate::config::Config;
-use crate::config::listeners::{Endpoint, ListenerSetting};
-use crate::observe::logging::info;
 use crate::shard::advertised_brokers::advertised_id;
 use crate::shard::node::ServedListener;
+use config::Config;
+use config::listeners::{Endpoint, ListenerSetting};
+use config::logging::info;
 use runtime::socket::Listener;
 use runtime::{clock, timer};
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
 //! Applies `weir.cluster.id`: it names a new cluster, and data of another cluster is refused.
 
-use crate::config::Config;
 use crate::server::startup_checks::Owner;
+use config::Config;
 use std::path::Path;
 use storage::directory::data_dirs::Found;
 use storage::directory::notes::{self, CLUSTER_ID, MEMBER_OF};

@@ -1,8 +1,8 @@
 //! The metrics of the controller in this process. Any thread can render them without waiting.
 
-use crate::config::Config;
 use crate::observe::metrics::{put_header, put_metric};
 use crate::observe::security_counts::SecurityCounts;
+use config::Config;
 use quorum::Handle;
 use std::fmt::Write as _;
 use std::sync::Arc;

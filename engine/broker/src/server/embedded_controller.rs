@@ -1,12 +1,12 @@
 //! Runs the controller on a dedicated thread, so that metadata and client traffic never block each
 //! other.
 
-use crate::config::listeners::Endpoint;
-use crate::config::{Config, ControllerConfig};
 use crate::observe::audit::{self, CONTROLLER as COMPONENT};
-use crate::observe::logging::{Level, event, limited, line};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
+use config::listeners::Endpoint;
+use config::logging::{Level, event, limited, line};
+use config::{Config, ControllerConfig};
 use metadata::security::SecurityMetadata;
 use quorum::{Handle, Report, Settings};
 use runtime::socket::Listener;

@@ -2,11 +2,11 @@
 //!
 //! Everything that can refuse a start is checked here, before any log directory is changed.
 
-use crate::config::{Config, TailShared};
 use crate::network::open_files::LIMIT_IS_LOW;
-use crate::observe::logging::{self, info, warning};
 use crate::server::scaling::Utilization;
 use crate::server::sizing::{self, Fitted, Host};
+use config::logging::{self, info, warning};
+use config::{Config, TailShared};
 use runtime::io_backend::{self, IoChoice};
 use runtime::threads::Threads;
 use runtime::volume::{self, Volume};

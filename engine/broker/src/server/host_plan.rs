@@ -1,9 +1,9 @@
 //! Predicts how a start would size a node on this machine, for `weir doctor`.
 
-use crate::config::Config;
 use crate::network::open_files::LIMIT_IS_LOW;
 use crate::server::host_limits::{host_with, memory_dir_of, volumes_of};
 use crate::server::sizing::{self, Fitted};
+use config::Config;
 use runtime::process;
 use std::path::PathBuf;
 

@@ -4,10 +4,10 @@ use crate::cluster::member::Member;
 use crate::cluster::rollback_guard;
 use crate::cluster::{directories, forward, overridden, producer_ids, registration};
 use crate::metadata::metadata_listener;
-use crate::observe::logging::{info, warning};
 use crate::replication::alter_isr;
 use crate::replication::fetcher_manager;
 use crate::server::embedded_controller;
+use config::logging::{info, warning};
 
 use crate::replication::checkpoint;
 use crate::replication::repair;

@@ -1,9 +1,9 @@
 //! The log cleaner: compacts a shard's partitions one at a time, the dirtiest first.
 
-use crate::observe::logging::{event, info, warning};
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::cleaning::{grace_ms, rests};
 use crate::shard::shard::Shard;
+use config::logging::{event, info, warning};
 use metadata::effective_config::CompactionRules;
 use model::Offset;
 use runtime::{clock, timer};

@@ -1,8 +1,8 @@
 //! Counts and logs the start of a client connection, which the dispatcher never sees.
 
 use crate::observe::audit::address_of;
-use crate::observe::logging::log_at;
 use crate::shard::shard::Shard;
+use config::logging::log_at;
 use std::net::SocketAddr;
 use transport::authenticator::{Login, Turn};
 use wire::ApiKey;

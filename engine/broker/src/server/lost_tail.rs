@@ -1,7 +1,7 @@
 //! Reports which records may be lost when the shared-memory tail of a crashed broker no longer exists.
 
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use metadata::topic_settings::is_internal;
 use std::collections::BTreeMap;
 use std::rc::Rc;

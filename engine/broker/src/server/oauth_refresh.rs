@@ -1,9 +1,9 @@
 //! The thread that keeps the listeners' key sets and the node's own tokens fresh, off the shards.
 
-use crate::config::{Config, KeySetConfig};
-use crate::observe::logging::{info, warning};
 use crate::server::host_limits::OAUTH_THREAD;
 use client::Security;
+use config::logging::{info, warning};
+use config::{Config, KeySetConfig};
 use runtime::clock::{self, Nanos};
 use runtime::threads::{RunningThread, Threads};
 use runtime::timer;

@@ -1,8 +1,8 @@
 //! Handles SIGHUP: the node reloads its keystores and truststores, and keeps running.
 
-use crate::config::Config;
-use crate::observe::logging::{info, warning};
 use client::Security;
+use config::Config;
+use config::logging::{info, warning};
 use runtime::process::{Signal, StopSignals};
 use std::sync::Arc;
 use transport::listener_security::ListenerSecurity;

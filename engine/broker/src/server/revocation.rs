@@ -1,10 +1,10 @@
 //! Ends the connections of a SCRAM user whose credential has been deleted.
 
 use crate::observe::audit::address_of;
-use crate::observe::logging::warning_of;
 use crate::shard::shard::Shard;
 use auth::sasl_server::Mechanism;
 use auth::scram::Hash;
+use config::logging::warning_of;
 use runtime::socket::Socket;
 use std::cell::{Cell, RefCell};
 use transport::authenticator::Login;

@@ -1,9 +1,9 @@
 //! Runs on shard 0: samples the shards' utilization, and changes the number of active shards.
 
-use crate::observe::logging::info;
 use crate::server::handovers;
 use crate::server::scaling_policy::ScalingPolicy;
 use crate::shard::shard::Shard;
+use config::logging::info;
 use runtime::busy_time::BusyTime;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;

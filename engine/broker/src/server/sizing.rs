@@ -2,7 +2,7 @@
 //!
 //! A setting that the operator gave is kept. A default is reduced where it would not fit.
 
-use crate::config::{Config, PinThreads};
+use config::{Config, PinThreads};
 use runtime::mailbox::QUEUE_CAPACITY;
 
 const KIB: usize = 1024;

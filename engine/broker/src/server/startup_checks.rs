@@ -1,7 +1,7 @@
 //! Checks at startup that the log directories match the node's role, and logs what recovery found.
 
-use crate::config::Config;
-use crate::observe::logging::{error, info, warning};
+use config::Config;
+use config::logging::{error, info, warning};
 use std::path::Path;
 use storage::LeftTails;
 use storage::directory::data_dirs::{Found, FoundDir};

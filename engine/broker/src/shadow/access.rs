@@ -1,11 +1,11 @@
 //! Copies the ACLs and SCRAM users of the source cluster, and reports what it does not copy.
 
 use crate::metadata::topics::{fresh_id, secure};
-use crate::observe::logging::warning;
 use crate::shadow::metadata_log::SourceLog;
 use crate::shard::shard::Shard;
 use auth::acl::Acl;
 use client::Cluster;
+use config::logging::warning;
 use metadata::security::{SecurityMetadata, acl_record};
 use model::{ErrorCode, TopicId};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! Reads the source cluster's metadata log from its controllers, without joining the cluster.
 
-use crate::config::ShadowOf;
 use client::{Connection, Fetcher, Settings, fetch_snapshot};
+use config::ShadowOf;
 use metadata::log::MetadataLog;
 use metadata::security::SecurityMetadata;
 use model::{ErrorCode, LeaderEpoch, TopicId};

@@ -8,11 +8,11 @@ mod metadata_log;
 mod source;
 mod topics;
 
-use crate::observe::logging::{info, warning};
 use crate::replication::replica_fetcher::ReplicaFetcher;
 use crate::replication::source_view::{self, View};
 use crate::shard::shard::Shard;
 use client::{Cluster, Settings};
+use config::logging::{info, warning};
 use partition::Manner;
 use runtime::clock::{self, Nanos};
 use runtime::{spawn, timer};

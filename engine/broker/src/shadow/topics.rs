@@ -1,10 +1,10 @@
 //! The topics of the source, taken over with their ids and settings. One that is gone there stays here.
 
 use crate::metadata::topics;
-use crate::observe::logging::{info, warning};
 use crate::replication::source::{Source, SourceTopic};
 use crate::shard::shard::Shard;
 use client::Cluster;
+use config::logging::{info, warning};
 use metadata::effective_config::SettingValues;
 use metadata::topic_settings;
 use model::{Topic, TopicId};

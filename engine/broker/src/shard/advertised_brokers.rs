@@ -3,10 +3,10 @@
 //! Clients send requests to a partition's leader. If that is the owning shard, no request crosses
 //! cores.
 
-use crate::config::listeners::Endpoint;
 use crate::network::request::Request;
 use crate::shard::node::Node;
 use crate::shard::placement::shard_of;
+use config::listeners::Endpoint;
 use metadata::image::MetadataImage;
 use model::{BrokerId, TopicPartition, TopicRef};
 use std::ops::Range;

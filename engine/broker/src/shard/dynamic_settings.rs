@@ -1,8 +1,8 @@
 //! Applies the dynamic broker settings that are too costly to look up in the image at each use.
 
-use crate::config::observability::{change_log_level, parse_log_level};
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
+use config::observability::{change_log_level, parse_log_level};
 use metadata::alterations::{CONNECTIONS_MAX, FETCH_LINGER, RESOURCE_BROKER, read_setting};
 use metadata::image::MetadataImage;
 use metadata::log_level::LOG_LEVEL;

@@ -1,8 +1,6 @@
 //! Facts that all shards share, fixed at the start.
 
 use crate::archive::access::RemoteNode;
-use crate::config::Config;
-use crate::config::listeners::Endpoint;
 use crate::fetch::throttle::Throttles;
 use crate::network::connection_limits::ConnectionLimits;
 use crate::network::fetch_memory::FetchMemory;
@@ -13,7 +11,6 @@ use crate::network::slots::Slots;
 use crate::observe::api_counts::ApiCounts;
 use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
-use crate::observe::logging::warning;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::scaling_counts::ScalingCounts;
 use crate::observe::security_counts::SecurityCounts;
@@ -23,6 +20,9 @@ use crate::partitions::hosted_partition::Role;
 use crate::quotas::meters::Meters;
 use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
+use config::Config;
+use config::listeners::Endpoint;
+use config::logging::warning;
 use metadata::image::{MetadataImage, OneNode};
 use metadata::security::SecurityMetadata;
 use metadata::standalone::StoredRecords;

@@ -1,8 +1,8 @@
 //! Gives a shard its part of the broker's journal space, open files and tail cache.
 
 use crate::network::open_files::SHARE_MIN;
-use crate::observe::logging::warning;
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::TailCache;
 use storage::journal::known::{FILE_BYTES_MIN, JOURNAL_FILES};

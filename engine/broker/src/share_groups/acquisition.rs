@@ -9,7 +9,7 @@ use crate::coordinators::groups::partition_for_group;
 use crate::coordinators::share_coordinator;
 use crate::coordinators::state_log::{Here, step_at};
 use crate::fetch::pending_requests::Token;
-use crate::observe::logging::{event, with_remedy};
+use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote::{lookup, reads};
 use crate::shard::routes::Traffic;
@@ -19,6 +19,7 @@ use crate::share_groups::batch_scan::{cut, find};
 use crate::share_groups::maintenance::{
     bury, key_of, limits_of, look_after, now_ms, rules_of, touched,
 };
+use config::logging::event;
 use coordinator::{DeliveryBatch, GroupCoordinator, ShareState, ShareStateUpdate};
 use metadata::group_settings::{ShareRules, ShareStart};
 use model::ProducerId;

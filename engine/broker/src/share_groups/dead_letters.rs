@@ -5,11 +5,11 @@
 
 use crate::archive::failure::Failure;
 use crate::cluster::peers;
-use crate::observe::logging::event;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote::lookup;
 use crate::shard::shard::Shard;
+use config::logging::event;
 use metadata::changes::NewTopic;
 use metadata::group_settings::dead_letter_queue;
 use metadata::image::{NOBODY, TopicImage};

@@ -2,11 +2,11 @@
 //! letters.
 
 use crate::coordinators::share_coordinator;
-use crate::observe::logging::event;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
 use crate::share_groups::dead_letters;
+use config::logging::event;
 use coordinator::{DeliveryBatch, SharePartitionKey, ShareStateUpdate};
 use metadata::group_settings::{ShareRules, share_rules};
 use model::TopicPartition;

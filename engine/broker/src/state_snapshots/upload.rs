@@ -5,11 +5,11 @@
 
 use crate::archive::failure::Failure;
 use crate::archive::objects::Archive;
-use crate::observe::logging::warning_of;
 use crate::shard::shard::Shard;
 use crate::state_snapshots::capture::{self, Captured};
 use crate::state_snapshots::format::{self, MetadataEntry, Stamp};
 use crate::state_snapshots::slot::{Slot, metadata_key, offsets_key};
+use config::logging::warning_of;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{TopicId, TopicPartition};
 use runtime::clock::{self, Nanos};

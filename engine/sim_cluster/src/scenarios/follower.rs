@@ -4,8 +4,8 @@
 use crate::clients::peer::{Peer, one_record};
 use crate::clients::topics;
 use crate::shared::{BROKER, Phase, Shared, TOPICS, name_of};
-use broker::config::Config;
 use broker::server::{self, HostResources};
+use config::Config;
 use model::ErrorCode;
 use runtime::random::Random;
 use runtime::simulated::Disk;

@@ -3,9 +3,9 @@
 //! `WRITE_FIXTURES=1 cargo xtask releases fixture` writes the archives. Their content is defined in
 //! `engine/weir/tests/operations/dataset.py`.
 
-use broker::config::Config;
 use broker::server::{self, HostResources};
 use client::{Connection, Settings, committed_offsets};
+use config::Config;
 use model::ErrorCode;
 use runtime::fs::{self, TemporaryDir};
 use runtime::simulated::Disk;

@@ -3,7 +3,7 @@
 use super::check::{Check, Findings};
 use super::job::time_until;
 use super::network;
-use broker::config::Config;
+use config::Config;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::HttpRequest;

@@ -2,8 +2,8 @@
 
 use super::check::{Check, FREE_PERCENT_MIN, Findings, Status, size};
 use super::procfs;
-use broker::config::Config;
 use broker::server::{HostPlan, check_role};
+use config::Config;
 use runtime::disk_probe::DiskProbe;
 use runtime::volume::{self, Volume};
 use std::io::ErrorKind;

@@ -2,8 +2,8 @@
 
 use super::check::{Check, Findings, Status, count, size};
 use super::procfs;
-use broker::config::{Config, TailShared};
 use broker::server::HostPlan;
+use config::{Config, TailShared};
 use runtime::RuntimeError;
 use runtime::io_backend::IoChoice;
 use runtime::volume::Volume;

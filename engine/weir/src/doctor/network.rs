@@ -2,8 +2,8 @@
 
 use super::check::{Check, Findings, count};
 use super::{directories, procfs};
-use broker::config::Config;
 use broker::server::HostPlan;
+use config::Config;
 use runtime::clock;
 use runtime::socket::Listener;
 use std::io::ErrorKind;

@@ -1,8 +1,8 @@
 //! Checks that the node can fetch its listeners' OAuth key sets, and its own tokens.
 
 use super::check::{Check, Status, count};
-use broker::config::KeySetConfig;
 use client::Security;
+use config::KeySetConfig;
 
 pub(super) const KEYS: &str = "oauth.keys";
 pub(super) const KEYS_REMEDY: &str =

@@ -1,7 +1,7 @@
 //! Checks valid settings for entries without effect and for choices that risk data or access.
 
 use super::check::{Check, Findings, Status, count};
-use broker::config::{Config, SETTINGS};
+use config::{Config, SETTINGS};
 use model::text::printable;
 
 const UNSAFE: &str = "settings.unsafe";

@@ -1,8 +1,8 @@
 //! Generates the reference pages from the tables that the broker itself uses.
 
-use broker::config::kafka_settings::{Class, KAFKA_SETTINGS};
-use broker::config::{self, SETTINGS};
 use broker::observe::metrics::{KAFKA_ALIASES, METRICS, Metric};
+use config::kafka_settings::{Class, KAFKA_SETTINGS};
+use config::{self, SETTINGS};
 use metadata::alterations::{RESOURCE_BROKER, setting_of};
 use metadata::group_settings::GROUP_SETTINGS;
 use metadata::topic_settings::{Kind, TOPIC_SETTINGS, TopicSetting};

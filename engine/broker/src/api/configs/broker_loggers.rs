@@ -4,12 +4,12 @@
 
 use crate::api::context::Topics;
 use crate::cluster::forward_configs::{decode_response, with_body};
-use crate::config::observability::{change_log_level, parse_log_level};
 use crate::network::request::Request;
-use crate::observe::logging::{self, Level};
 use crate::shard::response::{Outcome, read};
 use auth::ANONYMOUS;
 use auth::acl::Operation;
+use config::logging::{self, Level};
+use config::observability::{change_log_level, parse_log_level};
 use metadata::alterations::{RESOURCE_BROKER_LOGGER, SET};
 use metadata::changes::Refusal;
 use model::ErrorCode;

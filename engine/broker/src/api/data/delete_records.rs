@@ -3,9 +3,9 @@
 use crate::api::context::Partitions;
 use crate::api::request_log::admin_change;
 use crate::network::request::Request;
-use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
+use config::logging::event;
 use model::{ErrorCode, Offset};
 use runtime::{Slice, clock};
 use std::collections::BTreeMap;

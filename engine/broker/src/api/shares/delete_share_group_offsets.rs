@@ -3,9 +3,9 @@
 use crate::api::context::{Groups, Shares};
 use crate::api::request_log::admin_change;
 use crate::network::request::Request;
-use crate::observe::logging::event;
 use crate::shard::response::read;
 use auth::acl::Operation;
+use config::logging::event;
 use model::{ErrorCode, TopicId};
 use wire::WireError;
 use wire::messages::{

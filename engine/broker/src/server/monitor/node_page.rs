@@ -1,9 +1,9 @@
 //! The part of `/metrics` that every role has: the process, readiness, disks and the controller.
 
-use crate::config::Config;
 use crate::observe::metrics::{label, put_header, put_metric};
 use crate::server::controller_metrics;
 use crate::server::monitor::status::Status;
+use config::Config;
 use runtime::watch;
 use std::fmt::Write as _;
 use std::path::Path;

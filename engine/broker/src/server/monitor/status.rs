@@ -1,7 +1,7 @@
 //! The phase of a node's life, and the liveness and readiness that follow from it.
 
-use crate::config::Config;
 use crate::shard::node::Node;
+use config::Config;
 use runtime::busy_time::BusyTime;
 use runtime::clock::{self, Nanos};
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};

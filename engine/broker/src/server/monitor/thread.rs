@@ -1,7 +1,5 @@
 //! Starts and stops the metrics thread, and publishes the node's progress to it.
 
-use crate::config::Config;
-use crate::observe::logging::warning_of;
 use crate::server::binding::bind_metrics;
 use crate::server::host_limits::METRICS_THREAD;
 use crate::server::monitor::routes::Routes;
@@ -9,6 +7,8 @@ use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::{Phase, Status};
 use crate::shard::node::Node;
 use crate::shard::shard::{Message, Shard};
+use config::Config;
+use config::logging::warning_of;
 use http::server::{self, Options};
 use runtime::busy_time::BusyTime;
 use runtime::mailbox::MeshSeat;

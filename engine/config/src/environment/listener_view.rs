@@ -1,8 +1,8 @@
 //! The listeners of a configuration that is not validated yet. Malformed entries are left out
 //! here, and reported when the configuration is read.
 
-use crate::config::listeners::{PLAINTEXT, listener_name};
-use crate::config::sources::Sources;
+use crate::listeners::{PLAINTEXT, listener_name};
+use crate::sources::Sources;
 use std::collections::BTreeMap;
 use transport::Protocol;
 

@@ -685,7 +685,7 @@ impl Setting {
     }
 
     /// The topic setting that comes from this one.
-    pub(crate) fn of_topics(&self) -> Option<&'static TopicSetting> {
+    pub fn of_topics(&self) -> Option<&'static TopicSetting> {
         TOPIC_SETTINGS.iter().find(|topic| topic.from_broker == Some(self.name))
     }
 

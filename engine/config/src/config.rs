@@ -1,16 +1,16 @@
 //! The typed configuration of a node. Settings that depend on each other are validated here.
 
-use crate::config::initial_users::{self, INITIAL_USERS};
-use crate::config::limits::{FetchSettings, ListenerLimits, QuotaWindows};
-use crate::config::listeners::{self, ListenerSetting};
-use crate::config::oauth::KeySetConfig;
-use crate::config::remote::RemoteConfig;
-use crate::config::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
-use crate::config::settings::Setting;
-use crate::config::sources::Sources;
-use crate::config::standalone::STANDALONE;
-use crate::config::values::Values;
-use crate::observe::logging::{Format, Level};
+use crate::initial_users::{self, INITIAL_USERS};
+use crate::limits::{FetchSettings, ListenerLimits, QuotaWindows};
+use crate::listeners::{self, ListenerSetting};
+use crate::logging::{Format, Level};
+use crate::oauth::KeySetConfig;
+use crate::remote::RemoteConfig;
+use crate::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
+use crate::settings::Setting;
+use crate::sources::Sources;
+use crate::standalone::STANDALONE;
+use crate::values::Values;
 use auth::authorizer::StandardAuthorizer;
 use client::CommandConfig;
 use coordinator::{
@@ -374,7 +374,7 @@ impl Config {
     }
 
     /// The security of each kind of outgoing connection, with its name in the log.
-    pub(crate) fn clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {
+    pub fn clients(&self) -> Vec<(&'static str, Arc<client::Security>)> {
         let (member, controller, shadow) =
             (self.member.as_ref(), self.controller.as_ref(), self.shadow.as_ref());
         let clients = [
@@ -394,7 +394,7 @@ impl Config {
     }
 
     /// Whether the node validates or presents OAUTHBEARER tokens.
-    pub(crate) fn uses_oauth(&self) -> bool {
+    pub fn uses_oauth(&self) -> bool {
         !self.key_sets.is_empty() || !self.token_clients().is_empty()
     }
 

@@ -3,7 +3,7 @@
 
 use super::listener_view::ListenerView;
 use super::variables::Environment;
-use crate::config::sources::Sources;
+use crate::sources::Sources;
 use std::path::Path;
 use transport::Protocol;
 

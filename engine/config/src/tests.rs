@@ -1,10 +1,10 @@
 //! Tests of whole configurations, in each of their forms.
 
-use crate::config::config::Config;
-use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
-use crate::config::settings::Setting;
-use crate::config::sources::Sources;
-use crate::config::values::SYNONYMS;
+use crate::config::Config;
+use crate::kafka_settings::{Class, KAFKA_SETTINGS};
+use crate::settings::Setting;
+use crate::sources::Sources;
+use crate::values::SYNONYMS;
 use auth::scram::Hash;
 use runtime::fs::TemporaryDir;
 use transport::Protocol;

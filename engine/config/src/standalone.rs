@@ -1,7 +1,7 @@
 //! The rules for running a configuration as a standalone broker, which replicates nothing.
 
-use crate::config::roles::{ROLES, SERVERS, TO_CONTROLLERS, VOTERS};
-use crate::config::values::Values;
+use crate::roles::{ROLES, SERVERS, TO_CONTROLLERS, VOTERS};
+use crate::values::Values;
 use auth::ANONYMOUS;
 use std::path::Path;
 use storage::directory::notes::MEMBER_OF;

@@ -16,9 +16,9 @@ mod variables;
 pub use image::mounted_config_file;
 pub use variables::Environment;
 
-use crate::config::sources::Sources;
-use crate::config::standalone::STANDALONE;
-use crate::config::values::OF_LISTENER;
+use crate::sources::Sources;
+use crate::standalone::STANDALONE;
+use crate::values::OF_LISTENER;
 use listener_view::ListenerView;
 use names::Meaning;
 use std::collections::BTreeMap;

@@ -5,10 +5,10 @@
 use super::listener_view::ListenerView;
 use super::secret_files::{self, unused};
 use super::variables::{ALLOW_PLAINTEXT, Environment, translate};
-use crate::config::initial_users::INITIAL_USERS;
-use crate::config::roles::{TO_BROKERS, TO_CONTROLLERS};
-use crate::config::sources::Sources;
-use crate::config::values::OF_LISTENER;
+use crate::initial_users::INITIAL_USERS;
+use crate::roles::{TO_BROKERS, TO_CONTROLLERS};
+use crate::sources::Sources;
+use crate::values::OF_LISTENER;
 use auth::jaas::Login;
 use properties::{JAAS_FILE, system_property};
 use std::path::PathBuf;

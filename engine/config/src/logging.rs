@@ -3,10 +3,8 @@
 //! A dedicated thread writes the lines, so a slow reader never blocks a shard. Lines that overflow
 //! the queue are dropped and counted, and lines that clients can provoke are rate-limited.
 
-use crate::observe::log_json;
-use metadata::image::MetadataImage;
+use crate::log_json;
 use model::text::printable;
-use model::{Offset, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::thread;
 use std::cell::RefCell;
@@ -18,7 +16,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-pub(crate) use model::log_event::put_field;
+pub use model::log_event::put_field;
 
 /// Entries that wait to be written.
 const QUEUE_ENTRIES: usize = 4096;
@@ -128,7 +126,7 @@ static LOG: OnceLock<Log> = OnceLock::new();
 ///
 /// # Errors
 /// No thread could be started.
-pub(crate) fn start() -> Result<(), String> {
+pub fn start() -> Result<(), String> {
     let (queue, lines) = sync_channel(QUEUE_ENTRIES);
     if LOG.set(Log { queue, dropped: AtomicU64::new(0) }).is_ok() {
         let spawned = thread::spawn("weir-log", None, move || write_for_ever(&lines));
@@ -212,11 +210,20 @@ pub fn flush() {
 /// Formats one event as exactly one line, even if it contains a name that a client chose.
 fn formatted(level: Level, module: &str, text: &str) -> String {
     let stamp = storage::tools::inspect::time_of(clock::unix_ms());
-    let (level, component) = (level.name(), module.split("::").nth(1).unwrap_or(module));
+    let (level, component) = (level.name(), component_of(module));
     match format() {
         Format::Text => format!("{stamp} {level} [{component}] {}\n", printable(text)),
         Format::Json => log_json::object(&stamp, level, component, text) + "\n",
     }
+}
+
+/// The modules whose component is not the name of their top folder, most specific first. Operators
+/// filter by component, so it stays the same when code moves.
+const COMPONENTS: [(&str, &str); 2] = [("config::logging", "observe"), ("config", "config")];
+
+fn component_of(module: &str) -> &str {
+    let named = COMPONENTS.iter().find(|(prefix, _)| module.starts_with(prefix));
+    named.map_or_else(|| module.split("::").nth(1).unwrap_or(module), |(_, component)| component)
 }
 
 /// Writes one line. `module` is a component, or a module path whose top folder is the component.
@@ -226,7 +233,7 @@ pub fn line(level: Level, module: &str, text: &str) {
 
 /// Writes a burst, such as one line for each partition of a failed broker. The lines share queue
 /// entries, so that they do not overflow the queue.
-pub(crate) fn lines<'a>(module: &str, events: impl Iterator<Item = (Level, &'a str)>) {
+pub fn lines<'a>(module: &str, events: impl Iterator<Item = (Level, &'a str)>) {
     let (mut entry, mut count) = (String::new(), 0);
     for (level, text) in events.filter(|(level, _)| is_enabled(*level)) {
         let text = formatted(level, module, text);
@@ -270,7 +277,7 @@ thread_local! {
 
 /// Like `line`, but writes only the first lines of each cause and peer in ten seconds, and then the
 /// number of suppressed lines.
-pub(crate) fn limited(
+pub fn limited(
     level: Level,
     module: &'static str,
     cause: &'static str,
@@ -316,76 +323,52 @@ pub(crate) fn limited(
 
 /// Formats a sentence and its fields: `event!("Closed a connection.", peer = address)`.
 /// Without fields it takes the arguments of `format!`. Text from clients belongs in a field.
+#[macro_export]
 macro_rules! event {
     ($sentence:literal $(, $key:ident = $value:expr)+ $(,)?) => {{
         let mut text = format!($sentence);
-        $($crate::observe::logging::put_field(&mut text, stringify!($key), &$value);)+
+        $($crate::logging::put_field(&mut text, stringify!($key), &$value);)+
         text
     }};
     ($($arg:tt)*) => { format!($($arg)*) };
 }
 /// Logs an event at a level. It evaluates no argument if the level is disabled.
+#[macro_export]
 macro_rules! log_at {
     ($level:ident, $($arg:tt)*) => {{
-        let level = $crate::observe::logging::Level::$level;
-        if $crate::observe::logging::is_enabled(level) {
-            let text = $crate::observe::logging::event!($($arg)*);
-            $crate::observe::logging::line(level, module_path!(), &text);
+        let level = $crate::logging::Level::$level;
+        if $crate::logging::is_enabled(level) {
+            let text = $crate::logging::event!($($arg)*);
+            $crate::logging::line(level, module_path!(), &text);
         }
     }};
 }
+/// Logs an event at level INFO.
+#[macro_export]
 macro_rules! info {
-    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Info, $($arg)*) };
+    ($($arg:tt)*) => { $crate::logging::log_at!(Info, $($arg)*) };
 }
+/// Logs an event at level WARN.
+#[macro_export]
 macro_rules! warning {
-    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Warn, $($arg)*) };
+    ($($arg:tt)*) => { $crate::logging::log_at!(Warn, $($arg)*) };
 }
+/// Logs an event at level ERROR.
+#[macro_export]
 macro_rules! error {
-    ($($arg:tt)*) => { $crate::observe::logging::log_at!(Error, $($arg)*) };
+    ($($arg:tt)*) => { $crate::logging::log_at!(Error, $($arg)*) };
 }
 /// Logs a warning that clients can provoke, rate-limited per call site and peer.
+#[macro_export]
 macro_rules! warning_of {
     ($peer:expr, $($arg:tt)*) => {{
         let cause = concat!(file!(), ":", line!());
-        let text = || $crate::observe::logging::event!($($arg)*);
-        let level = $crate::observe::logging::Level::Warn;
-        $crate::observe::logging::limited(level, module_path!(), cause, $peer, text);
+        let text = || $crate::logging::event!($($arg)*);
+        let level = $crate::logging::Level::Warn;
+        $crate::logging::limited(level, module_path!(), cause, $peer, text);
     }};
 }
-pub(crate) use {error, event, info, log_at, warning, warning_of};
-
-/// A partition's name in log lines, such as `orders-3`. A deleted topic appears by its ID.
-pub(crate) fn partition_name(image: &MetadataImage, id: TopicPartition) -> String {
-    let topic = image.by_id.get(&id.topic_id);
-    topic.map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.partition))
-}
-
-/// Logs what recovery discarded from a partition's log, which now ends at `end`.
-pub(crate) fn log_recovery(name: &str, end: Offset, recovered: &storage::Recovered) {
-    let log = |level, sentence: &str| {
-        line(level, "partitions", &event!("{sentence}", partition = name, offset = end));
-    };
-    if recovered.was_torn {
-        log(Level::Info, "Truncated a torn write, which was never acknowledged as durable.");
-    }
-    if recovered.left_batches_behind {
-        log(
-            Level::Warn,
-            "The shared-memory tail is corrupt or does not continue the log; acks=1 records from \
-             this offset on are lost.",
-        );
-    }
-}
-
-/// A storage error, followed by the operator's remedy if there is one.
-pub(crate) fn with_remedy(error: &storage::StorageError) -> String {
-    match error {
-        storage::StorageError::Corrupt { .. } => format!(
-            "{error}; restore the file from a backup, or inspect and truncate it with `weir repair`"
-        ),
-        _ => error.to_string(),
-    }
-}
+pub use {error, event, info, log_at, warning, warning_of};
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 use super::listener_view::ListenerView;
 use super::variables::{ALLOW_PLAINTEXT, LOG_LEVEL};
 use super::{bitnami, secret_files};
-use crate::config::values::{OF_LISTENER, is_known};
+use crate::values::{OF_LISTENER, is_known};
 
 const CLUSTER_ID: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 /// Variables for the JVM, the images' scripts, Confluent's extensions and ZooKeeper. `KAFKA_OPTS`

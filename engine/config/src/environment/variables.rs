@@ -1,6 +1,6 @@
 //! The classified variables, and their rank among the other sources of settings.
 
-use crate::config::sources::Sources;
+use crate::sources::Sources;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! Classifies and validates each setting. Every form of configuration passes through here.
 
-use crate::config::kafka_settings::{Class, KAFKA_SETTINGS};
-use crate::config::settings::{INT_MAX, Kind, SETTINGS, Setting};
+use crate::kafka_settings::{Class, KAFKA_SETTINGS};
+use crate::settings::{INT_MAX, Kind, SETTINGS, Setting};
 use metadata::group_settings;
 use model::text::{REDACTED, redacted};
 use properties::{is_setting_name, resolve_placeholders, trim};

@@ -1,7 +1,7 @@
 //! Tests of environments in the forms of the three images.
 
 use super::{Environment, image};
-use crate::config::{Config, Sources};
+use crate::{Config, Sources};
 use runtime::fs::TemporaryDir;
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! The defaults of Weir's container image.
 
 use super::bitnami;
-use crate::config::sources::Sources;
+use crate::sources::Sources;
 use std::path::Path;
 
 pub(super) const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";

@@ -1,7 +1,7 @@
 //! The settings of the log and of metric names.
 
-use crate::config::values::Values;
-use crate::observe::logging::{self, Format, Level, info};
+use crate::logging::{self, Format, Level, info};
+use crate::values::Values;
 use metadata::log_level::{self, LOG_LEVEL};
 
 /// The setting that selects text or JSON lines.
@@ -9,7 +9,7 @@ pub const LOG_FORMAT: &str = "weir.log.format";
 const METRIC_NAMES: &str = "weir.metrics.names";
 
 /// Parses a value of `weir.log.level`.
-pub(crate) fn parse_log_level(text: &str) -> Result<Level, String> {
+pub fn parse_log_level(text: &str) -> Result<Level, String> {
     Ok(match log_level::canonical(text)? {
         "error" => Level::Error,
         "warn" => Level::Warn,
@@ -19,7 +19,7 @@ pub(crate) fn parse_log_level(text: &str) -> Result<Level, String> {
 }
 
 /// Changes the level of the running node. `cause` names the setting or the client in the log.
-pub(crate) fn change_log_level(to: Level, cause: &str) {
+pub fn change_log_level(to: Level, cause: &str) {
     let from = logging::level();
     if from != to {
         // The line appears if either of the two levels includes it.
@@ -64,7 +64,7 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use crate::Config;
 
     fn config(name: &str, value: &str) -> Result<Config, String> {
         Config::from_pairs([(name.to_owned(), value.to_owned())])

@@ -1,7 +1,7 @@
 //! The settings of tiered storage.
 
-use crate::config::roles::Roles;
-use crate::config::values::Values;
+use crate::roles::Roles;
+use crate::values::Values;
 use bucket::StoreConfig;
 use metadata::alterations::{REMOTE_COPY_RATE, REMOTE_FETCH_RATE};
 use metadata::tiering_settings::{self, STORE_URL, SYSTEM_ENABLE};
@@ -92,8 +92,8 @@ impl Values {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::config::Config;
-    use crate::config::settings::Setting;
+    use crate::config::Config;
+    use crate::settings::Setting;
 
     const URL: &str = "weir.remote.storage.url=file:///bucket";
     const PLUG_IN: &str = "remote.log.storage.manager.class.name=io.aiven.Manager";

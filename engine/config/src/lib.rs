@@ -1,20 +1,25 @@
-//! The broker's configuration.
+//! A node's configuration and its log.
+//!
+//! In: files, variables and flags. Out: a validated `Config`, and log lines. Never: a partition, a
+//! connection or a running broker.
 //!
 //! `sources` collects entries from files, the `environment` and flags. `values` classifies and validates
 //! each entry, whatever its source. `config` checks them together and builds the typed `Config`.
+#![forbid(unsafe_code)]
 
-#[allow(clippy::module_inception)]
 mod config;
 mod environment;
 mod initial_users;
 pub mod kafka_settings;
 mod limits;
 mod listener_security;
-pub(crate) mod listeners;
+pub mod listeners;
+mod log_json;
+pub mod logging;
 mod oauth;
 #[cfg(test)]
 mod oauth_tests;
-pub(crate) mod observability;
+pub mod observability;
 mod remote;
 mod roles;
 mod settings;

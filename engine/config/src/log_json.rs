@@ -94,7 +94,7 @@ fn value_at(text: &str) -> Option<(String, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observe::logging::event;
+    use crate::logging::event;
     use serde_json::{Value, json};
 
     fn parsed(event: &str) -> Value {

@@ -1,7 +1,7 @@
 //! The configured limits on connections and fetches, and the windows of client quotas.
 
-use crate::config::settings::INT_MAX;
-use crate::config::values::Values;
+use crate::settings::INT_MAX;
+use crate::values::Values;
 use metadata::alterations::PER_IP_OVERRIDES;
 use metadata::topic_settings::address_limits;
 use runtime::names;

@@ -46,7 +46,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// Whether the host stands for all addresses of this machine, so that no client can connect to it.
-    pub(crate) fn is_wildcard(&self) -> bool {
+    pub fn is_wildcard(&self) -> bool {
         self.host.is_empty()
             || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_unspecified())
     }

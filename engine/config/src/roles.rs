@@ -1,7 +1,7 @@
 //! Parses `process.roles` and the settings of the broker and controller roles.
 
-use crate::config::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
-use crate::config::values::Values;
+use crate::listeners::{self, Endpoint, ListenerSetting, PLAINTEXT, listener_name};
+use crate::values::Values;
 use client::Security;
 use metadata::security::SecurityMetadata;
 use metadata::topic_settings::{OFFSETS_TOPIC, SHARE_STATES_TOPIC, TRANSACTIONS_TOPIC};

@@ -19,10 +19,14 @@ pub struct KeySetConfig {
     pub listener: String,
     /// The file or the URL.
     pub source: Arc<KeySetSource>,
-    pub(crate) validator: Arc<TokenValidator>,
-    pub(crate) refresh: Duration,
-    pub(crate) backoff_first: Duration,
-    pub(crate) backoff_max: Duration,
+    /// The validator that receives each new key set.
+    pub validator: Arc<TokenValidator>,
+    /// The time between two fetches.
+    pub refresh: Duration,
+    /// The pause after the first failed fetch, which doubles with each further one.
+    pub backoff_first: Duration,
+    /// The longest pause after a failed fetch.
+    pub backoff_max: Duration,
 }
 
 impl std::fmt::Debug for KeySetConfig {

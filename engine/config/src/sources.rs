@@ -2,7 +2,7 @@
 //!
 //! This module knows only the syntax of each form. Its errors never quote a value.
 
-use crate::config::values::{Entry, SYNONYMS, canonical};
+use crate::values::{Entry, SYNONYMS, canonical};
 use std::path::Path;
 
 /// A `server.properties` without `listeners` listens on every interface, as in Kafka.

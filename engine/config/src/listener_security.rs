@@ -1,11 +1,11 @@
 //! The TLS and SASL settings of each listener, this node's own credentials, and the authorizer.
 
-use crate::config::initial_users;
-use crate::config::listeners::{ListenerSetting, listener_name, protocol_map};
-use crate::config::oauth::{JWKS_URL, KeySetConfig, TOKEN_URL, oauth_login};
-use crate::config::settings::SETTINGS;
-use crate::config::values::{OF_LISTENER, Values, split_listener};
-use crate::observe::logging::warning;
+use crate::initial_users;
+use crate::listeners::{ListenerSetting, listener_name, protocol_map};
+use crate::logging::warning;
+use crate::oauth::{JWKS_URL, KeySetConfig, TOKEN_URL, oauth_login};
+use crate::settings::SETTINGS;
+use crate::values::{OF_LISTENER, Values, split_listener};
 use auth::authorizer::StandardAuthorizer;
 use auth::jaas::Login;
 use auth::scram::Hash;
