@@ -1,13 +1,11 @@
 //! The Kafka broker: connections, API handlers, shards, replication and configuration.
 //!
 //! This crate does the I/O for decisions that lower crates make. A module imports only those before
-//! it in this order: `observe`, `quotas`, `network`, `fetch`, `archive`, `partitions`,
-//! `shard`, `cluster`, `replication`, `remote`, `metadata`, `coordinators`, `share_groups`, `shadow`,
-//! `state_snapshots`, `restore`, `api`, `server`.
+//! it in this order: `observe`, `quotas`, `network`, `fetch`, `partitions`, `shard`, `cluster`,
+//! `replication`, `metadata`, `coordinators`, `share_groups`, `shadow`, `remote_storage`, `api`, `server`.
 #![forbid(unsafe_code)]
 
 mod api;
-mod archive;
 mod cluster;
 mod coordinators;
 mod fetch;
@@ -16,11 +14,9 @@ mod network;
 pub mod observe;
 mod partitions;
 mod quotas;
-mod remote;
+pub mod remote_storage;
 mod replication;
-pub mod restore;
 pub mod server;
 mod shadow;
 mod shard;
 mod share_groups;
-mod state_snapshots;

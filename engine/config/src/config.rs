@@ -5,7 +5,7 @@ use crate::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::listeners::{self, ListenerSetting};
 use crate::logging::{Format, Level};
 use crate::oauth::KeySetConfig;
-use crate::remote::RemoteConfig;
+use crate::remote_storage::RemoteConfig;
 use crate::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses};
 use crate::settings::Setting;
 use crate::sources::Sources;
@@ -18,8 +18,8 @@ use coordinator::{
     StreamsGroupConfig, TransactionConfig,
 };
 use metadata::features::{CONSUMER_GROUPS, STREAMS_GROUPS};
+use metadata::remote_storage_settings::SYSTEM_ENABLE;
 use metadata::security::SecurityMetadata;
-use metadata::tiering_settings::SYSTEM_ENABLE;
 use model::BrokerId;
 use runtime::io_backend::IoChoice;
 use std::collections::BTreeMap;

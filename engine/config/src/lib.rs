@@ -20,7 +20,7 @@ mod oauth;
 #[cfg(test)]
 mod oauth_tests;
 pub mod observability;
-mod remote;
+mod remote_storage;
 mod roles;
 mod settings;
 mod sources;
@@ -34,7 +34,7 @@ pub use environment::{Environment, mounted_config_file};
 pub use limits::{FetchSettings, ListenerLimits, QuotaWindows};
 pub use oauth::KeySetConfig;
 pub use observability::{LOG_FORMAT, parse_log_format};
-pub use remote::RemoteConfig;
+pub use remote_storage::RemoteConfig;
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;

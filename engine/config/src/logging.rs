@@ -219,7 +219,14 @@ fn formatted(level: Level, module: &str, text: &str) -> String {
 
 /// The modules whose component is not the name of their top folder, most specific first. Operators
 /// filter by component, so it stays the same when code moves.
-const COMPONENTS: [(&str, &str); 2] = [("config::logging", "observe"), ("config", "config")];
+const COMPONENTS: [(&str, &str); 6] = [
+    ("broker::remote_storage::restore", "restore"),
+    ("broker::remote_storage::state_snapshots", "state_snapshots"),
+    ("broker::remote_storage", "remote"),
+    ("broker::shard::remote_storage", "archive"),
+    ("config::logging", "observe"),
+    ("config", "config"),
+];
 
 fn component_of(module: &str) -> &str {
     let named = COMPONENTS.iter().find(|(prefix, _)| module.starts_with(prefix));
@@ -378,6 +385,17 @@ mod tests {
     fn a_name_cannot_forge_a_log_line() {
         let line = formatted(Level::Warn, "broker::api::data", "a\nb\x1b");
         assert!(line.ends_with(" WARN [api] a\\nb\\u{1b}\n"));
+    }
+
+    #[test]
+    fn components_keep_their_released_names() {
+        let modules = [
+            "config::values",
+            "broker::remote_storage::upload",
+            "broker::remote_storage::state_snapshots::upload",
+            "audit",
+        ];
+        assert_eq!(modules.map(component_of), ["config", "remote", "state_snapshots", "audit"]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use metadata::alterations::{
 };
 use metadata::changes::{Refusal, change_settings};
 use metadata::effective_config::{EffectiveConfig, SettingValues};
-use metadata::{group_settings, tiering_settings, topic_settings};
+use metadata::{group_settings, remote_storage_settings, topic_settings};
 use model::ErrorCode;
 use std::collections::BTreeSet;
 use wire::messages::{
@@ -152,7 +152,7 @@ impl Controller {
         if let (Ok(()), Err(why)) = (lags(&before), lags(&after)) {
             return Err((ErrorCode::InvalidConfig, why));
         }
-        if let [Ok(()), Err(why)] = [&before, &after].map(tiering_settings::check_defaults) {
+        if let [Ok(()), Err(why)] = [&before, &after].map(remote_storage_settings::check_defaults) {
             return Err((ErrorCode::InvalidConfig, why));
         }
         if rejects_every_client(&after) && !rejects_every_client(&before) {

@@ -1,7 +1,7 @@
 //! The rules for changing topics that the controller and the broker share.
 
 use crate::effective_config::{EffectiveConfig, SettingValues};
-use crate::tiering_settings;
+use crate::remote_storage_settings;
 use model::limits::PARTITIONS_MAX;
 use model::{ErrorCode, Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ pub fn change_settings(
     change(set)?;
     let in_force = EffectiveConfig { on_topic: set, on_broker };
     in_force.check_together().map_err(|why| (ErrorCode::InvalidConfig, why))?;
-    tiering_settings::check_change(&before, set, on_broker, is_internal)
+    remote_storage_settings::check_change(&before, set, on_broker, is_internal)
         .map_err(|why| (ErrorCode::InvalidConfig, why))?;
     if is_internal && set.get("cleanup.policy") != before.get("cleanup.policy") {
         let why = "the cleanup.policy of an internal topic cannot be changed";

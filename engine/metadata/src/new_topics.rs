@@ -2,7 +2,7 @@
 
 use crate::changes::Refusal;
 use crate::effective_config::{EffectiveConfig, SettingValues};
-use crate::tiering_settings;
+use crate::remote_storage_settings;
 use crate::topic_settings::{self, TOPIC_SETTINGS};
 use model::ErrorCode;
 use std::collections::BTreeMap;
@@ -30,7 +30,8 @@ pub fn settings_of(
     }
     EffectiveConfig { on_topic: &settings, on_broker }.check_together().map_err(invalid)?;
     let (before, is_internal) = (SettingValues::new(), topic_settings::is_internal(topic));
-    tiering_settings::check_change(&before, &settings, on_broker, is_internal).map_err(invalid)?;
+    remote_storage_settings::check_change(&before, &settings, on_broker, is_internal)
+        .map_err(invalid)?;
     Ok(settings)
 }
 

@@ -4,7 +4,7 @@ use crate::admin::units::{display_bytes, display_seconds};
 use crate::admin::view::{View, print_json};
 use crate::serve;
 use crate::tools::{complain, on_runtime, say};
-use broker::restore::{
+use broker::remote_storage::restore::{
     self, CheckOptions, CheckReport, Loss, RestoreOptions, RestoreReport, Severity,
 };
 use clap::{Arg, ArgAction, ArgMatches, Command};

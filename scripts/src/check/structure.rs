@@ -21,8 +21,8 @@ const LONG_FUNCTIONS: &[(&str, usize)] =
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
-        "observe quotas network fetch archive partitions shard cluster replication remote \
-         metadata coordinators share_groups shadow state_snapshots restore api server",
+        "observe quotas network fetch partitions shard cluster replication metadata coordinators \
+         share_groups shadow remote_storage api server",
     ),
     (
         "loadgen",

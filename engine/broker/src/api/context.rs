@@ -3,7 +3,6 @@
 //! Handlers use these views instead of the shard, so they need not know which shard owns what.
 
 use crate::api::authorizer::Authorizer;
-use crate::archive::failure::Failure;
 use crate::cluster::forward;
 use crate::cluster::peers;
 use crate::coordinators::groups::{self, partition_for_group};
@@ -13,7 +12,7 @@ use crate::coordinators::transactions::{self, Target, TransactionLog};
 use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, Writer};
-use crate::remote::lookup;
+use crate::remote_storage::lookup;
 use crate::replication::log_dir_mover;
 use crate::shard::moves::Stored;
 use crate::shard::node::Node;
@@ -37,6 +36,7 @@ use metadata::image::MetadataImage;
 use model::{
     ErrorCode, Marker, Offset, PartitionIndex, Producer, ProducerId, TopicId, TopicPartition,
 };
+use remote_storage::failure::Failure;
 use runtime::budget::Budget;
 use runtime::clock::{self, Nanos};
 use runtime::timer;

@@ -5,7 +5,7 @@ use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
 use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
 use crate::metadata::broker_settings;
-use crate::remote::topic_deletion;
+use crate::remote_storage::topic_deletion;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
 use client::{Connection, Fetcher, fetch_snapshot};

@@ -6,7 +6,7 @@
 use crate::metadata::{catalog_records, catalog_writer};
 use crate::observe::audit;
 use crate::partitions::hosted_partition::ONLY_COPIES;
-use crate::remote::topic_deletion;
+use crate::remote_storage::topic_deletion;
 use crate::shard::shard::Shard;
 use controller::requests::{ControllerRequest, QuorumView};
 use controller::state::State;

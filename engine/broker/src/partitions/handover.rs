@@ -3,7 +3,7 @@
 use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
-use crate::partitions::tier::Tier;
+use crate::partitions::remote_log::Tier;
 use metadata::effective_config::Flushing;
 use model::Offset;
 use partition::{InSyncReplicas, Leader};

@@ -9,7 +9,7 @@ use crate::observe::stages::{Stage, StageTimes};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
-use crate::partitions::tier::Tier;
+use crate::partitions::remote_log::Tier;
 use config::logging::{error, event, warning};
 use metadata::effective_config::Flushing;
 use model::{

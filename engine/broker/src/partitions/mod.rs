@@ -12,5 +12,5 @@ pub(crate) mod isr_proposal;
 pub(crate) mod log_walk;
 pub(crate) mod producer_state;
 pub(crate) mod rejected_batches;
+pub(crate) mod remote_log;
 pub(crate) mod replicated;
-pub(crate) mod tier;

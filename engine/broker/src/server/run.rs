@@ -1,7 +1,6 @@
 //! Starts a node from its configuration, runs its shards and shuts them down.
 
 use crate::api::mail;
-use crate::archive::access::RemoteNode;
 use crate::cluster::member::Member;
 use crate::cluster::overridden;
 use crate::coordinators::migration;
@@ -42,6 +41,7 @@ use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
 use crate::shard::node::Node;
 use crate::shard::producer_ids::ProducerIdAuthority;
+use crate::shard::remote_storage::RemoteNode;
 use crate::shard::shard::{Message, Shard};
 use config::Config;
 use config::listeners::Endpoint;
@@ -705,8 +705,8 @@ async fn tell_memory(
 /// Begins what a shard does by itself, once all journals are begun.
 fn look_after(shard: &Rc<Shard>) {
     shard.on_begun();
-    crate::remote::maintenance::start(shard);
-    crate::state_snapshots::upload::start(shard);
+    crate::remote_storage::maintenance::start(shard);
+    crate::remote_storage::state_snapshots::upload::start(shard);
     if shard.node.is_shadow() {
         spawn(shadow::follow(Rc::clone(shard)));
     } else {

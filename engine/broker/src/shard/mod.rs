@@ -14,6 +14,8 @@ pub(crate) mod node;
 pub(crate) mod placement;
 pub(crate) mod produce_results;
 pub(crate) mod producer_ids;
+pub(crate) mod remote_storage;
+mod remote_storage_bootstrap;
 mod resources;
 pub(crate) mod response;
 pub(crate) mod routes;
@@ -24,5 +26,4 @@ pub(crate) mod verification;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]
 pub(crate) mod shard;
-mod tiering;
 pub(crate) mod turns;

@@ -1,6 +1,5 @@
 //! Facts that all shards share, fixed at the start.
 
-use crate::archive::access::RemoteNode;
 use crate::fetch::throttle::Throttles;
 use crate::network::connection_limits::ConnectionLimits;
 use crate::network::fetch_memory::FetchMemory;
@@ -20,6 +19,7 @@ use crate::partitions::hosted_partition::Role;
 use crate::quotas::meters::Meters;
 use crate::shard::produce_results::Results;
 use crate::shard::producer_ids::ProducerIdAuthority;
+use crate::shard::remote_storage::RemoteNode;
 use config::Config;
 use config::listeners::Endpoint;
 use config::logging::warning;

@@ -1,7 +1,6 @@
 //! What one core owns: its partitions, its connections, its place in the mesh. Routes, never
 //! decides.
 
-use crate::archive::access::Remote;
 use crate::fetch::fetch_sessions::FetchSessions;
 use crate::fetch::linger::Lingers;
 use crate::fetch::parked_fetches::ParkedFetches;
@@ -18,8 +17,8 @@ use crate::observe::topic_traffic::TopicTraffic;
 use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
+use crate::partitions::remote_log::Tier;
 use crate::partitions::replicated::Change;
-use crate::partitions::tier::Tier;
 use crate::quotas::client::{running_client, spawn_for};
 use crate::shard::catalogue::Catalogue;
 use crate::shard::membership::Membership;
@@ -28,6 +27,7 @@ use crate::shard::node::Node;
 use crate::shard::placement::Placement;
 use crate::shard::produce_results::{ProduceResults, Results};
 use crate::shard::producer_ids::ProducerIds;
+use crate::shard::remote_storage::Remote;
 use crate::shard::routes::{Routes, Traffic};
 use crate::shard::security_watch::SecurityWatch;
 use crate::shard::share_sessions::ShareSessions;

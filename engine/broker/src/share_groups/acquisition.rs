@@ -11,7 +11,7 @@ use crate::coordinators::state_log::{Here, step_at};
 use crate::fetch::pending_requests::Token;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::remote::{lookup, reads};
+use crate::remote_storage::{lookup, reads};
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};

@@ -3,11 +3,10 @@
 //!
 //! The `share_partition` crate decides which records these are.
 
-use crate::archive::failure::Failure;
 use crate::cluster::peers;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::HostedPartition;
-use crate::remote::lookup;
+use crate::remote_storage::lookup;
 use crate::shard::shard::Shard;
 use config::logging::event;
 use metadata::changes::NewTopic;
@@ -21,6 +20,7 @@ use model::{
     TopicPartition, TopicRef,
 };
 use partition::Acks;
+use remote_storage::failure::Failure;
 use runtime::{Slice, clock, timer};
 use share_partition::{DeadRecords, GivenUp};
 use std::borrow::Cow;

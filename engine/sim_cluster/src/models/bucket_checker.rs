@@ -3,10 +3,10 @@
 //! Every head is intact and names only objects that exist. Its entries neither overlap nor leave
 //! gaps, its writer and its end never go back, and no offset ever has two different records.
 
-use bucket::fake::FakeStore;
 use model::{Offset, TopicPartition};
+use object_store::fake::FakeStore;
+use remote_storage::{Chunk, Entry, Footer, Head, Layout, PartitionKey};
 use std::collections::{BTreeMap, BTreeSet};
-use tiering::{Chunk, Entry, Footer, Head, Layout, PartitionKey};
 
 /// The key and the value of a record or a transaction marker.
 type Content = (Option<Vec<u8>>, Option<Vec<u8>>);

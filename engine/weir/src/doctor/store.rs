@@ -1,7 +1,7 @@
 //! Checks that the object store of tiered storage is reachable and has atomic conditional writes.
 
 use super::check::Check;
-use bucket::{Bucket, ErrorKind, Store, StoreConfig};
+use object_store::{Bucket, ErrorKind, Store, StoreConfig};
 
 pub(super) const NAME: &str = "remote.store";
 pub(super) const REMEDY: &str =

@@ -2,7 +2,7 @@
 
 use crate::common::logged::{Logged, WEIR, serve, temporary};
 use crate::common::{Broker, at_one_of_three_tries, free_port};
-use bucket::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
+use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::Read;

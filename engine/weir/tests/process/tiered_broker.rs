@@ -61,7 +61,7 @@ pub(crate) fn directory_store(dir: &Path) -> String {
 }
 
 /// The settings of a fake S3 server.
-pub(crate) fn fake_store(fake: &bucket::fake::FakeThread) -> String {
+pub(crate) fn fake_store(fake: &object_store::fake::FakeThread) -> String {
     let pairs = fake.settings("tests").into_iter().map(|(name, value)| format!("{name}={value} "));
     pairs.collect::<String>() + SMALL_OBJECTS
 }

@@ -5,8 +5,8 @@ use crate::common::logged::{Logged, temporary};
 use crate::common::sharer::{Sharer, said, set_on_group};
 use crate::tiered_broker::*;
 use crate::transactions::Transactional;
-use bucket::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use model::{BatchBuilder, Compression, ErrorCode, Producer, ProducerId};
+use object_store::fake::{FakeThread, Fault, SECRET_ACCESS_KEY};
 use std::time::Duration;
 use wire::messages::*;
 

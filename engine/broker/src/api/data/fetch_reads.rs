@@ -6,7 +6,7 @@ use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::ShardPart;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{IdleFollower, Role};
-use crate::remote::reads;
+use crate::remote_storage::reads;
 use crate::replication::leader_throttle;
 use crate::replication::replica_selector;
 use crate::shard::shard::Shard;

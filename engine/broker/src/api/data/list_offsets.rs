@@ -2,7 +2,6 @@
 //! v10 timeout, v11 what is not tiered yet (KIP-1023), which Kafka's followers send unasked. Timestamps are found exactly, inside batches.
 
 use crate::api::context::{Partitions, Tiers};
-use crate::archive::failure::Failure;
 use crate::metadata::named::repeated;
 use crate::network::request::Request;
 use crate::partitions::hosted_partition::HostedPartition;
@@ -10,6 +9,7 @@ use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::warning_of;
 use model::{ErrorCode, Offset};
+use remote_storage::failure::Failure;
 use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use crate::network::connection_limits::Scope;
 use crate::observe::metrics::{label, put_header, put_metric};
 use crate::observe::topic_traffic::{Counts, TrafficTotals};
 use crate::observe::{request_counts, stages};
-use crate::remote::metrics::{self as remote_metrics, TierFigures};
+use crate::remote_storage::metrics::{self as remote_metrics, TierFigures};
 use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::Status;
 use crate::shard::node::Node;

@@ -3,8 +3,8 @@
 use crate::models::bucket_checker::BucketChecker;
 use crate::scenarios::replicated::Run;
 use crate::shape::TopicSettings;
-use bucket::fake::{self, FakeStore, Fault, Operation, Request};
 use model::{Offset, TopicPartition};
+use object_store::fake::{self, FakeStore, Fault, Operation, Request};
 use runtime::simulated::Disk;
 use runtime::socket::Listener;
 use runtime::world::MachineNumber;

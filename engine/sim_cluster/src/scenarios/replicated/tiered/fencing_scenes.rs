@@ -3,10 +3,10 @@
 use crate::scenarios::replicated::tiered::stage::{
     Stage, TOPIC, batch, is_data, is_head_swap, produce,
 };
-use bucket::fake::{FakeStore, Fault, Operation};
 use model::BrokerId;
+use object_store::fake::{FakeStore, Fault, Operation};
+use remote_storage::Owner;
 use std::time::Duration;
-use tiering::Owner;
 
 /// The store holds a request for this time, so that the test can act before the response.
 const HELD: Fault = Fault::Delay(Duration::from_millis(50));

@@ -10,8 +10,8 @@ use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered
 use crate::scenarios::replicated::{Run, TROUBLES};
 use crate::shape::{Kind, Shape};
 use crate::shared::{Outcome, Shared, name_of};
-use bucket::fake::{FakeStore, Fault};
 use model::{BatchBuilder, BrokerId, Compression, Offset, PartitionIndex, TopicId, TopicPartition};
+use object_store::fake::{FakeStore, Fault};
 use runtime::random::Random;
 use sim::history::{self, Operation, Outcome as Ended, Record, Step};
 use std::cell::RefCell;

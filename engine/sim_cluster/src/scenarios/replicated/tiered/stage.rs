@@ -5,8 +5,9 @@ use crate::clients::peer::{Got, batch_of};
 use crate::scenarios::replicated::Run;
 use crate::scenarios::replicated::tiered::cluster::{Cluster, local_start, tiered_topic};
 use crate::shared::Phase;
-use bucket::fake::{FakeStore, Fault, Operation, Request};
 use model::{BrokerId, ErrorCode, PartitionIndex, Producer, TopicPartition};
+use object_store::fake::{FakeStore, Fault, Operation, Request};
+use remote_storage::Head;
 use runtime::world::MachineNumber;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -14,7 +15,6 @@ use std::ops::{Deref, DerefMut};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use tiering::Head;
 
 pub(super) const TOPIC: &str = "tiered";
 /// The size of a record's value. A segment holds two such records, and an object three.

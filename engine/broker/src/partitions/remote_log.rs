@@ -1,0 +1,259 @@
+//! A replica's two start offsets, and what it knows of its records in the bucket.
+//!
+//! The log start offset is where the partition begins for clients and followers. The local log may begin
+//! later, and the records between the two are in the bucket. Before the first eviction separates them,
+//! the file `remote` beside the log records the log start offset.
+
+use config::logging::warning;
+use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
+use partition::{Aborted, GAP_MAX, Producers};
+use remote_storage::objects::StoredHead;
+use remote_storage::{Decoder, Encoder, Head, ObjectName};
+use runtime::clock::{self, Nanos};
+use runtime::turns::{Turn, Turns};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::time::Duration;
+use storage::directory::reserve::with_reserve;
+use storage::{Log, StorageError};
+
+const FILE: &str = "remote";
+const MAGIC: &[u8; 8] = b"WEIRTIER";
+
+/// The reason why a partition's uploads have stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stall {
+    Store,
+    Transaction,
+    Fenced,
+    Mismatch,
+}
+
+/// The figures of a partition for the metrics.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TierStatus {
+    pub(crate) stall: Option<Stall>,
+    pub(crate) lag_bytes: u64,
+    /// Since when an upload has been due without one succeeding.
+    pub(crate) due_since: Option<Nanos>,
+    pub(crate) stored_bytes: u64,
+}
+
+/// What a leader remembers between two rounds of maintenance.
+pub(crate) struct LeaderState {
+    pub(crate) epoch: LeaderEpoch,
+    /// The last head that it has read or written, once it has checked it against its log.
+    pub(crate) stored: Option<StoredHead>,
+    /// Whether that head is the result of its own last swap.
+    pub(crate) is_claimed: bool,
+    pub(crate) swapped_at: Option<Nanos>,
+    /// The producer state as of an offset, normally the head's end.
+    pub(crate) producers: Option<(Producers, Offset)>,
+    /// Since when there have been records above the head's end.
+    pub(crate) pending_since: Option<Nanos>,
+    /// The objects that its swaps have removed from the head, with the time of their deletion.
+    pub(crate) retired: VecDeque<(Nanos, ObjectName)>,
+    pub(crate) sweep_at: Nanos,
+}
+
+/// The tiering state of a replica.
+#[derive(Default)]
+pub(crate) struct Tier {
+    /// Whether the broker has an object store to write to.
+    pub(crate) has_store: bool,
+    /// The log start offset in the file. Without a file it is the local one.
+    start: Cell<Option<Offset>>,
+    changing: OnceCell<Rc<Turns<()>>>,
+    head: RefCell<Option<Rc<Head>>>,
+    pub(crate) leader: Cell<Option<Box<LeaderState>>>,
+    pub(crate) status: Cell<TierStatus>,
+    /// A task maintains the partition, or waits to.
+    pub(crate) is_busy: Cell<bool>,
+    /// That task is running, so the partition stays on its shard.
+    pub(crate) is_working: Cell<bool>,
+    /// The earliest start of the next maintenance, and the backoff that led to it.
+    pub(crate) retry: Cell<(Nanos, Duration)>,
+    /// The last leader epoch in which this replica has compared its log with the bucket.
+    pub(crate) compared_in: Cell<Option<LeaderEpoch>>,
+    /// When a follower of a compacted topic next reads how far its leader has compacted.
+    pub(crate) next_head_read: Cell<Nanos>,
+}
+
+/// The content of the file. `end`, `epochs` and `markers` describe an `install`, so that recovery can
+/// finish it.
+#[derive(Default)]
+struct Stored {
+    start: Offset,
+    end: Offset,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    marker_epoch: LeaderEpoch,
+    markers: Vec<Marker>,
+}
+
+impl Stored {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Encoder::new(MAGIC);
+        out.i64(self.start.0).i64(self.end.0).epochs(&self.epochs);
+        out.u32(self.marker_epoch.0 as u32).count(self.markers.len());
+        for Marker { producer, coordinator_epoch, .. } in &self.markers {
+            out.i64(producer.id.0).u32(producer.epoch as u32).u32(*coordinator_epoch as u32);
+        }
+        out.finish()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut from = Decoder::new(MAGIC, bytes)?;
+        let (start, end, epochs) = (from.offset()?, from.offset()?, from.epochs()?);
+        let marker_epoch = LeaderEpoch(from.u32()? as i32);
+        let markers = from.list(|from| {
+            let producer = Producer { id: ProducerId(from.i64()?), epoch: from.u32()? as i16 };
+            Some(Marker { producer, commit: false, coordinator_epoch: from.u32()? as i32 })
+        })?;
+        from.finish(Self { start, end, epochs, marker_epoch, markers })
+    }
+
+    async fn write(&self, log: &Log) -> Result<(), StorageError> {
+        let (bytes, home) = (self.encode(), log.home());
+        with_reserve(home.reserve(), async || log.store_beside(FILE, &bytes).await).await
+    }
+
+    /// Brings the local log to the start that the file implies. Empty batches take the log to `end` and
+    /// give it the leader epochs, and their deletion completes the installation.
+    async fn finish(&self, log: &Log) -> Result<(), StorageError> {
+        if log.log_start() < self.end {
+            let mut builder = BatchBuilder::default();
+            while log.log_end() < self.end {
+                let (at, epochs) = (log.log_end(), &self.epochs);
+                let next = epochs.partition_point(|(_, start)| *start <= at).max(1);
+                let epoch = epochs.get(next - 1).map_or(LeaderEpoch(0), |(epoch, _)| *epoch);
+                let to = epochs.get(next).map_or(self.end, |(_, start)| self.end.min(*start));
+                let gap = builder.gap(to.since(at).min(GAP_MAX) as i32);
+                let (gap, _) = RecordBatch::split_first(gap).expect("the builder's batch is whole");
+                log.append(gap, at, epoch)?;
+            }
+            for marker in self.markers.iter().skip(log.log_end().since(self.end) as usize) {
+                log.append(
+                    marker.put(&mut builder, clock::unix_ms()),
+                    log.log_end(),
+                    self.marker_epoch,
+                )?;
+            }
+            while log.flushed().durable < log.log_end() {
+                log.flush(true).await?;
+            }
+        }
+        log.delete_below(self.end.max(self.start).min(log.log_end())).await
+    }
+}
+
+/// The abort markers for the transactions that are open in `producers`. An `install` that aborts them
+/// appends them at `end`, so its head must list the transactions first.
+pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Marker, Aborted)> {
+    let open = producers.iter().filter_map(|one| Some((one, one.open_since?)));
+    let abort = |((one, first), index): ((partition::ShownProducer, Offset), i64)| {
+        let (producer, coordinator_epoch) = (one.producer, one.coordinator_epoch);
+        let aborted = Aborted { producer: producer.id, first, last: end.plus(index) };
+        (Marker { producer, commit: false, coordinator_epoch }, aborted)
+    };
+    open.zip(0..).map(abort).collect()
+}
+
+/// Makes an empty log, which nothing else uses, continue at the head's end. `producers` is the state
+/// there. With `aborts_in`, the `open_transactions` get markers in that leader epoch.
+///
+/// # Errors
+/// The disk's. If the file was written, `Tier::recover` finishes the installation.
+pub(crate) async fn install(
+    log: &Log,
+    head: &Head,
+    producers: &Producers,
+    aborts_in: Option<LeaderEpoch>,
+) -> Result<(), StorageError> {
+    assert_eq!(log.log_end(), Offset::ZERO, "only an empty log starts from the bucket");
+    let open = aborts_in.map(|_| open_transactions(producers, head.end)).unwrap_or_default();
+    let stored = Stored {
+        start: head.start,
+        end: head.end,
+        epochs: head.epochs.clone(),
+        marker_epoch: aborts_in.max(head.last_epoch()).unwrap_or_default(),
+        markers: open.into_iter().map(|(marker, _)| marker).collect(),
+    };
+    log.store_beside("producers", &producers.encode(head.end)).await?;
+    stored.write(log).await?;
+    stored.finish(log).await
+}
+
+impl Tier {
+    pub(crate) fn new(has_store: bool, start: Option<Offset>) -> Self {
+        Self { has_store, start: Cell::new(start), ..Self::default() }
+    }
+
+    /// Reads the file of a log that has just been opened, and finishes what a crash has interrupted.
+    /// Returns the log start offset if there is a file.
+    ///
+    /// # Errors
+    /// The disk's. The log may then have empty batches in place of records, and must not be served.
+    pub(crate) async fn recover(log: &Log, name: &str) -> Result<Option<Offset>, StorageError> {
+        if !log.has_beside(FILE) {
+            return Ok(None);
+        }
+        let Some(bytes) = log.load_beside(FILE).await? else { return Ok(None) };
+        let Some(mut stored) = Stored::decode(&bytes) else {
+            warning!(
+                "The file `remote` is corrupt; the log start offset is taken from the bucket.",
+                partition = name
+            );
+            return Ok(Some(Offset::ZERO));
+        };
+        stored.finish(log).await?;
+        if stored.start > log.log_start() {
+            // A repair has truncated the log, and its new records must not count as deleted.
+            stored = Stored { start: log.log_start(), ..Stored::default() };
+            stored.write(log).await?;
+        }
+        Ok(Some(stored.start))
+    }
+
+    /// The log start offset, if it is recorded apart from the local one.
+    pub(crate) fn start(&self) -> Option<Offset> {
+        self.start.get()
+    }
+
+    /// Serializes evictions and deletions, either of which could otherwise record a stale start.
+    pub(super) async fn lock(&self) -> Option<Turn<()>> {
+        if !self.has_store && self.start.get().is_none() {
+            return None;
+        }
+        let turn = self.changing.get_or_init(Rc::default).take(());
+        turn.come().await;
+        Some(turn)
+    }
+
+    /// Records the log start offset durably. The caller holds the lock, and the log is durable up to it.
+    pub(super) async fn store_start(&self, log: &Log, start: Offset) -> Result<(), StorageError> {
+        Stored { start, ..Stored::default() }.write(log).await?;
+        self.start.set(Some(start));
+        Ok(())
+    }
+
+    /// The newest head that this replica has seen.
+    pub(crate) fn head(&self) -> Option<Rc<Head>> {
+        self.head.borrow().clone()
+    }
+
+    /// Notes a head that was read or written. Responses can overtake each other.
+    pub(crate) fn see(&self, head: &Rc<Head>) {
+        let mut known = self.head.borrow_mut();
+        if known.as_ref().is_none_or(|known| known.sequence <= head.sequence) {
+            *known = Some(Rc::clone(head));
+        }
+    }
+
+    /// Changes the figures for the metrics.
+    pub(crate) fn report(&self, change: impl FnOnce(&mut TierStatus)) {
+        let mut status = self.status.get();
+        change(&mut status);
+        self.status.set(status);
+    }
+}

@@ -1,0 +1,62 @@
+//! Checks that a head describes the same records as a replica's log.
+
+use crate::partitions::hosted_partition::HostedPartition;
+use crate::shard::shard::Shard;
+use model::limits::BATCH_HEADER_BYTES;
+use model::{RecordBatch, crc32c};
+use remote_storage::Head;
+use remote_storage::failure::Failure;
+
+/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records' CRC.
+pub(super) fn header_crc(batch: RecordBatch<'_>) -> u32 {
+    crc32c::checksum(&batch.bytes()[..BATCH_HEADER_BYTES])
+}
+
+/// Checks that the head ends within the local log, and with the same batch. A head whose records are
+/// all deleted agrees with any log.
+pub(super) async fn check(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    head: &Head,
+) -> Result<(), Failure> {
+    let (log, end) = (&hosted.log, head.end);
+    let (start, local_start) = (hosted.log_start(), log.log_start());
+    let mismatch = |what: String| {
+        Err(Failure::Mismatch(format!(
+            "{what}; check weir.remote.storage.url, or discard the older records by deleting those \
+             below offset {}",
+            end.max(local_start)
+        )))
+    };
+    if end.max(start) < local_start {
+        let from = end.max(start);
+        return mismatch(format!("neither tier has the offsets from {from} to {local_start}"));
+    }
+    if head.entries.is_empty() || end <= start {
+        return Ok(());
+    }
+    if end > log.log_end() {
+        return mismatch(format!(
+            "the bucket ends at offset {end}, but the log at {}",
+            log.log_end()
+        ));
+    }
+    let last = end.plus(-1);
+    let mut is_same = log.epoch_of(last).is_none_or(|epoch| Some(epoch) == head.last_epoch());
+    // Clones of a log directory append different records in the same epochs. Replicas of a compacted
+    // topic may differ in their batches without that.
+    let image = shard.image();
+    let topic = image.by_id.get(&hosted.id.topic_id);
+    let may_differ = shard.node.is_member() && topic.is_none_or(|topic| topic.compaction.is_some());
+    if is_same && last >= local_start && !may_differ {
+        let mut pieces = Vec::new();
+        log.read_disk(last, 1, end, &mut pieces).await?;
+        let bytes = pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
+        let batch = RecordBatch::split_first(&bytes).ok();
+        is_same = batch.is_some_and(|(batch, _)| header_crc(batch) == head.last_header_crc);
+    }
+    if is_same {
+        return Ok(());
+    }
+    mismatch(format!("the bucket and the log have different records at offset {last}"))
+}

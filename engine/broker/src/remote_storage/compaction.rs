@@ -1,0 +1,107 @@
+//! Schedules compaction in the bucket: one pass at a time on a shard, and one step in each round.
+//!
+//! A pass belongs to the task that maintains its partition, and ends with any failure or change of the
+//! leader. The next pass starts again from the head, which every step leaves correct.
+
+use crate::remote_storage::compaction_pass::Pass;
+use crate::remote_storage::leader::Leadership;
+use crate::shard::cleaning;
+use config::logging::warning;
+use metadata::effective_config::CompactionRules;
+use model::{Offset, try_at_once};
+use remote_storage::CompactionPolicy;
+use remote_storage::failure::Failure;
+use runtime::turns::Turn;
+use runtime::{clock, timer};
+use std::time::Duration;
+
+/// A partition's place in its shard's queue, and its pass once it is first.
+struct Job {
+    turn: Turn<()>,
+    pass: Option<Pass>,
+}
+
+/// What a partition's maintenance task keeps of compaction between two rounds.
+#[derive(Default)]
+pub(super) struct Compaction {
+    job: Option<Job>,
+    /// The current round has called `compact_if_due`.
+    is_attended: bool,
+}
+
+impl Compaction {
+    /// Ends a round, and returns whether compaction needs another. A round that failed or did not
+    /// compact gives up the place in the queue.
+    pub(super) fn continues(&mut self, has_succeeded: bool) -> bool {
+        if !(std::mem::take(&mut self.is_attended) && has_succeeded) {
+            self.job = None;
+        }
+        self.job.is_some()
+    }
+
+    /// Waits for the passes of other partitions, but at most until the next uploads are due.
+    pub(super) async fn until_first(&self, timeout: Duration) {
+        if let Some(job) = &self.job {
+            timer::before(Some(clock::now() + timeout), job.turn.come()).await;
+        }
+    }
+}
+
+fn due(leader: &Leadership<'_>, rules: CompactionRules) -> Option<Offset> {
+    let policy = CompactionPolicy {
+        dirty_ratio_min: rules.dirty_ratio_min,
+        lag_ms_min: rules.lag_ms_min,
+        lag_ms_max: rules.lag_ms_max,
+        grace_ms: cleaning::grace_ms(leader.shard, leader.hosted),
+        local_start: leader.hosted.log.log_start(),
+        active_base: leader.hosted.log.active_segment_base(),
+    };
+    leader.head().compaction_due(&policy, clock::unix_ms())
+}
+
+/// Queues for a pass if one is due, and performs one step of it.
+pub(super) async fn compact_if_due(
+    leader: &mut Leadership<'_>,
+    rules: CompactionRules,
+    compaction: &mut Compaction,
+) -> Result<(), Failure> {
+    compaction.is_attended = true;
+    let (shard, hosted, job) = (leader.shard, leader.hosted, compaction.job.take());
+    let is_running = job.as_ref().is_some_and(|job| job.pass.is_some());
+    let is_allowed = shard.node.config.compacts && !hosted.compaction_rests();
+    if !is_allowed || !is_running && due(leader, rules).is_none() {
+        return Ok(());
+    }
+    let mut job = job.unwrap_or_else(|| Job { turn: shard.remote.compacting.take(()), pass: None });
+    match advance(leader, rules, &mut job).await {
+        Ok(has_more) => compaction.job = has_more.then_some(job),
+        // Uploads and eviction do not depend on the old objects, so they continue.
+        Err(failure @ Failure::Corrupt(_)) => {
+            shard.node.remote.count(&failure);
+            warning!("Compaction in the bucket failed.", partition = hosted.name, error = failure);
+            hosted.rest_compaction();
+            leader.sweep_soon();
+        }
+        Err(failure) => return Err(failure),
+    }
+    Ok(())
+}
+
+/// Returns whether the job has more to do.
+async fn advance(
+    leader: &mut Leadership<'_>,
+    rules: CompactionRules,
+    job: &mut Job,
+) -> Result<bool, Failure> {
+    if try_at_once(job.turn.come()).is_pending() {
+        return Ok(true);
+    }
+    leader.claim().await?;
+    if job.pass.is_none() {
+        job.pass = due(leader, rules).map(|limit| Pass::new(leader, limit));
+    }
+    match &mut job.pass {
+        Some(pass) => pass.step(leader, rules).await,
+        None => Ok(false),
+    }
+}

@@ -1,0 +1,70 @@
+//! Deletes the local segments that local retention does not keep and that the bucket has.
+//!
+//! Records that were compacted in the bucket are evicted at once. The local log still has their old
+//! values, and a consumer that read one there could miss its tombstone in the bucket.
+
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::remote_storage::{agreement, reads};
+use crate::shard::shard::Shard;
+use config::logging::info;
+use metadata::image::TopicImage;
+use model::{Offset, Retention};
+use remote_storage::Head;
+use remote_storage::failure::Failure;
+use runtime::clock;
+use std::time::Duration;
+
+async fn expired(
+    hosted: &HostedPartition,
+    retention: Retention,
+    below: Offset,
+) -> Result<Option<Offset>, Failure> {
+    let below = below.min(hosted.last_stable_offset());
+    Ok(hosted.log.retained(retention, clock::unix_ms(), below).await?)
+}
+
+/// The offset below which the bucket is compacted, if the local log starts before it.
+fn compacted(hosted: &HostedPartition, head: &Head) -> Option<Offset> {
+    Some(head.cleaned_to.min(head.end)).filter(|end| *end > hosted.log.log_start())
+}
+
+/// Evicts on a leader or a follower. It always reads the head first, so nothing is evicted while the
+/// store is unavailable. Returns false if segments are due that the bucket does not have yet.
+pub(super) async fn evict(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    topic: &TopicImage,
+) -> Result<bool, Failure> {
+    let (retention, tier, now) = (topic.tiering.local_retention, &hosted.tier, clock::now());
+    let polls = topic.compaction.is_some()
+        && hosted.role() != Role::Leads
+        && now >= tier.next_head_read.get();
+    let is_compacted = tier.head().is_some_and(|head| compacted(hosted, &head).is_some());
+    // A leader knows where the head ends, and a follower must look.
+    let known = hosted.tier.head().filter(|_| hosted.role() == Role::Leads);
+    let is_expired = expired(hosted, retention, known.map_or(Offset(i64::MAX), |head| head.end))
+        .await?
+        .is_some();
+    if !is_expired && !is_compacted && !polls {
+        return Ok(true);
+    }
+    let head = shard.remote.archive().await?.head(hosted.id).await?.head;
+    reads::see(shard, hosted, &head);
+    tier.next_head_read.set(now + Duration::from_millis(shard.node.config.retention_check_ms));
+    // A follower that is behind the bucket cannot compare its log with it.
+    if head.entries.is_empty() || head.is_closed || head.end > hosted.last_stable_offset() {
+        return Ok(false);
+    }
+    let Some(end) = expired(hosted, retention, head.end).await?.max(compacted(hosted, &head))
+    else {
+        return Ok(!is_expired);
+    };
+    agreement::check(shard, hosted, &head).await?;
+    if head.start > hosted.log_start() {
+        // This replica has not heard of a deletion yet.
+        return Ok(false);
+    }
+    hosted.evict(end).await?;
+    info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);
+    Ok(true)
+}

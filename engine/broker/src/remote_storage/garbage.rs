@@ -1,0 +1,125 @@
+//! Applies retention to the bucket, and deletes the objects that no head names.
+//!
+//! The order is: raise the log start offset, wait for the ISR, swap the head, and delete later. A deposed
+//! leader cannot pass the second step, because its followers no longer fetch from it.
+
+use crate::remote_storage::leader::Leadership;
+use config::logging::info;
+use model::Retention;
+use remote_storage::failure::Failure;
+use remote_storage::{Head, ObjectName, PartitionKey};
+use runtime::clock;
+use std::time::Duration;
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Raises the log start offset past the objects that retention does not keep.
+pub(super) async fn apply_retention(
+    leader: &Leadership<'_>,
+    retention: Retention,
+) -> Result<(), Failure> {
+    let (hosted, head) = (leader.hosted, leader.head());
+    if head.entries.is_empty() {
+        return Ok(());
+    }
+    let unuploaded_bytes = hosted.log.bytes_from(head.end).await?;
+    let start = hosted.log_start();
+    let retained =
+        head.retained(start.max(head.start), retention, unuploaded_bytes, clock::unix_ms());
+    let retained = retained.min(hosted.last_stable_offset());
+    leader.check()?;
+    if retained > start {
+        hosted.delete_records(Some(retained)).await.map_err(|_| Failure::Ended)?;
+        hosted.wake_copies(&**leader.shard);
+        info!("Retention deleted records.", partition = hosted.name, log_start_offset = retained);
+    }
+    Ok(())
+}
+
+/// Removes the records below the log start offset from the head, once all of the ISR have that offset.
+pub(super) async fn trim(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    let (hosted, start) = (leader.hosted, leader.hosted.log_start());
+    let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
+    leader.check()?;
+    if !is_behind(&leader.head()) || !hosted.all_begin_at(start) {
+        return Ok(());
+    }
+    leader.claim().await?;
+    let mut head = Head::clone(&leader.head());
+    if is_behind(&head) {
+        head.start_at(start);
+        leader.commit(head).await?;
+    }
+    Ok(())
+}
+
+/// Removes all objects from the head, because tiering was disabled with `remote.log.delete.on.disable`.
+/// The head then starts at its former end, which tells each replica that nothing below is remote.
+pub(super) async fn clear(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    if leader.head().entries.is_empty() || !leader.hosted.all_begin_at(leader.hosted.log_start()) {
+        return Ok(());
+    }
+    leader.claim().await?;
+    let mut head = Head::clone(&leader.head());
+    head.start_at(head.end);
+    leader.commit(head).await
+}
+
+async fn delete(
+    leader: &Leadership<'_>,
+    names: impl Iterator<Item = ObjectName>,
+) -> Result<(), Failure> {
+    let (archive, id) = (&leader.archive, leader.hosted.id);
+    let keys: Vec<String> = names.map(|name| archive.layout.object(id, name)).collect();
+    leader.check()?;
+    if !keys.is_empty() {
+        archive.bucket.delete(&keys).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the retired objects whose delay has passed, and sweeps if that is due.
+pub(super) async fn collect(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    let now = clock::now();
+    let count = leader.state.retired.partition_point(|(due, _)| *due <= now);
+    delete(leader, leader.state.retired.iter().take(count).map(|(_, name)| *name)).await?;
+    leader.state.retired.drain(..count);
+    if now >= leader.state.sweep_at {
+        sweep(leader).await?;
+        leader.state.sweep_at = now + SWEEP_INTERVAL;
+    }
+    Ok(())
+}
+
+/// Deletes what failed uploads and earlier leaders have left.
+async fn sweep(leader: &mut Leadership<'_>) -> Result<(), Failure> {
+    let layout = leader.archive.layout.clone();
+    let listed = leader.archive.bucket.list(&layout.partition_prefix(leader.hosted.id)).await?;
+    let objects = listed.iter().filter_map(|object| match layout.parse(&object.key)? {
+        (_, PartitionKey::Object(name)) => Some(name),
+        (_, PartitionKey::Head) => None,
+    });
+    let (head, retired) = (leader.head(), &leader.state.retired);
+    let retired: std::collections::BTreeSet<_> = retired.iter().map(|(_, name)| *name).collect();
+    let is_named =
+        |name: &ObjectName| head.entry_at(name.base).is_some_and(|one| one.name == *name);
+    let unnamed: Vec<_> =
+        objects.filter(|name| !is_named(name) && !retired.contains(name)).collect();
+    if unnamed.is_empty() {
+        return Ok(());
+    }
+    // Objects without a head mean that the head was lost, and they may be all that is left.
+    if head.sequence == 0 {
+        leader.read().await?;
+        if leader.head().sequence == 0 {
+            let key = layout.head(leader.hosted.id);
+            return Err(Failure::Mismatch(format!(
+                "the partition has objects, but {key} is missing"
+            )));
+        }
+    }
+    // Until a swap of this leader has succeeded, a swap in flight may still name any of them.
+    leader.claim().await?;
+    let head = leader.head();
+    delete(leader, unnamed.into_iter().filter(|name| head.is_garbage(*name))).await
+}

@@ -1,0 +1,157 @@
+//! A leader's exclusive access to its partition's head.
+//!
+//! The leader reads without a claim, and claims before its first change. After any failed swap it
+//! claims again, because the swap may still take effect until a later one has succeeded.
+
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::remote_log::LeaderState;
+use crate::remote_storage::{agreement, reads};
+use crate::shard::shard::Shard;
+use remote_storage::builder::NewObject;
+use remote_storage::failure::Failure;
+use remote_storage::objects::{Archive, StoredHead};
+use remote_storage::{Entry, Head, Writer};
+use runtime::{clock, timer};
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// Some stores allow one write of a key in this time.
+const SWAP_INTERVAL: Duration = Duration::from_secs(1);
+/// An upload that waits for memory or for the throttle checks this often.
+const WAIT: Duration = Duration::from_millis(20);
+
+/// One round of maintenance by a partition's leader.
+pub(super) struct Leadership<'a> {
+    pub(super) shard: &'a Rc<Shard>,
+    pub(super) hosted: &'a Rc<HostedPartition>,
+    pub(super) archive: Rc<Archive>,
+    pub(super) state: &'a mut LeaderState,
+}
+
+/// The right to hold one object in memory.
+pub(super) struct UploadPermit(Rc<Shard>);
+
+impl Drop for UploadPermit {
+    fn drop(&mut self) {
+        self.0.node.remote.uploads.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Leadership<'_> {
+    pub(super) fn writer(&self) -> Writer {
+        let (generation, epoch) = (self.archive.generation, self.state.epoch);
+        Writer { generation, epoch, token: self.shard.node.remote.token() }
+    }
+
+    /// Fails once this broker no longer leads in the epoch in which the round began.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let Self { shard, hosted, .. } = self;
+        let leads =
+            hosted.role() == Role::Leads && hosted.leader.borrow().epoch() == self.state.epoch;
+        let is_open = !hosted.is_closing() && !hosted.log.is_offline() && !shard.stopping.get();
+        if leads && is_open { Ok(()) } else { Err(Failure::Ended) }
+    }
+
+    /// The last head that was read or written. It can differ after `claim`.
+    pub(super) fn head(&self) -> Rc<Head> {
+        let stored = self.state.stored.as_ref();
+        stored.map_or_else(|| Rc::new(Head::absent()), |stored| Rc::clone(&stored.head))
+    }
+
+    fn set(&mut self, stored: StoredHead) {
+        reads::see(self.shard, self.hosted, &stored.head);
+        let bytes = stored.head.entries.iter().map(Entry::object_bytes).sum();
+        self.hosted.tier.report(|status| status.stored_bytes = bytes);
+        self.state.stored = Some(stored);
+    }
+
+    /// Reads the head, and checks it against the log. A leader with other records must not claim it,
+    /// because that would also fence the leader that has the right ones.
+    pub(super) async fn read(&mut self) -> Result<(), Failure> {
+        (self.state.stored, self.state.is_claimed) = (None, false);
+        let stored = self.archive.head(self.hosted.id).await?;
+        self.check()?;
+        stored.head.admits(self.writer()).map_err(Failure::Fenced)?;
+        // Records below the head's start were deleted by an earlier leader.
+        let (head, hosted) = (&stored.head, self.hosted);
+        let deleted = head.start.min(hosted.log.log_start());
+        if deleted > hosted.log_start() {
+            hosted.delete_records(Some(deleted)).await.map_err(|_| Failure::Ended)?;
+        }
+        agreement::check(self.shard, hosted, head).await?;
+        self.set(stored);
+        Ok(())
+    }
+
+    /// Makes this leader the head's writer, unless it is already.
+    pub(super) async fn claim(&mut self) -> Result<(), Failure> {
+        if self.state.is_claimed {
+            return self.check();
+        }
+        self.read().await?;
+        self.swap(Head::clone(&self.head())).await
+    }
+
+    /// Replaces the claimed head. The objects that it no longer names are deleted after a delay.
+    pub(super) async fn commit(&mut self, next: Head) -> Result<(), Failure> {
+        assert!(self.state.is_claimed, "a leader claims the head before it changes it");
+        let before = self.head();
+        self.swap(next).await?;
+        let (head, due) = (self.head(), clock::now() + self.shard.node.config.remote.delete_delay);
+        let names = before.entries.iter().map(|entry| entry.name);
+        self.state
+            .retired
+            .extend(names.filter(|name| head.is_garbage(*name)).map(|name| (due, name)));
+        Ok(())
+    }
+
+    async fn swap(&mut self, next: Head) -> Result<(), Failure> {
+        let interval = SWAP_INTERVAL.min(self.shard.node.config.remote.task_interval);
+        if let Some(at) = self.state.swapped_at {
+            timer::sleep_until(at + interval).await;
+        }
+        self.check()?;
+        let before = self.state.stored.take().ok_or(Failure::Ended)?;
+        self.state.is_claimed = false;
+        // The eviction of compacted records follows at once.
+        let next = Head { local_start: self.hosted.log.log_start().max(next.cleaned_to), ..next };
+        let swapped = self.archive.swap(self.hosted.id, &before, self.writer(), next).await;
+        self.state.swapped_at = Some(clock::now());
+        self.set(swapped?);
+        self.state.is_claimed = true;
+        Ok(())
+    }
+
+    /// Waits until the broker's limits on memory and upload rate allow one more object.
+    pub(super) async fn permit(&self) -> Result<UploadPermit, Failure> {
+        let (remote, most) = (&self.shard.node.remote, self.shard.node.config.remote.uploads_max);
+        let add = |count| (count < most).then_some(count + 1);
+        while remote.copy_throttle.is_spent(clock::now())
+            || remote.uploads.fetch_update(Relaxed, Relaxed, add).is_err()
+        {
+            timer::sleep(WAIT).await;
+            self.check()?;
+        }
+        Ok(UploadPermit(Rc::clone(self.shard)))
+    }
+
+    /// Uploads an object, which counts only once a commit names it.
+    pub(super) async fn put_object(&mut self, object: NewObject) -> Result<Entry, Failure> {
+        assert!(self.state.is_claimed, "a leader claims the head before it uploads");
+        self.check()?;
+        let NewObject { entry, body } = object;
+        self.shard.node.remote.copy_throttle.on_copied(entry.object_bytes() as usize, clock::now());
+        self.archive
+            .bucket
+            .put(&self.archive.layout.object(self.hosted.id, entry.name), &body)
+            .await?;
+        Ok(entry)
+    }
+
+    /// Schedules a sweep, because a failure may have left objects that no head names.
+    pub(super) fn sweep_soon(&mut self) {
+        let at = clock::now() + self.shard.node.config.remote.delete_delay;
+        self.state.sweep_at = self.state.sweep_at.min(at);
+    }
+}

@@ -1,0 +1,271 @@
+//! Schedules the work on a shard's tiered partitions, with one task at a time for each.
+
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::remote_log::{LeaderState, Stall, TierStatus};
+use crate::remote_storage::compaction::Compaction;
+use crate::remote_storage::leader::Leadership;
+use crate::remote_storage::{bootstrap, compaction, eviction, garbage, topic_deletion, upload};
+use crate::shard::shard::Shard;
+use config::logging::event;
+use metadata::image::{MetadataImage, TopicImage};
+use model::{LeaderEpoch, Offset};
+use remote_storage::Fenced;
+use remote_storage::failure::Failure;
+use runtime::budget::Budget;
+use runtime::clock::{self, Nanos};
+use runtime::{Slice, spawn, timer};
+use std::collections::VecDeque;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The number of partitions of a shard that are maintained at the same time.
+const CONCURRENCY: usize = 16;
+/// The backoff after failures grows to this many task intervals.
+const BACKOFF_INTERVALS_MAX: u32 = 6;
+
+/// Work that a replica must finish before it can follow or lead. It does not queue behind uploads.
+#[derive(Clone, Copy)]
+enum Urgent {
+    Follow(LeaderEpoch),
+    Reconcile(LeaderEpoch),
+}
+
+/// Starts the tasks of tiered storage on a shard, if the broker has a store.
+pub(crate) fn start(shard: &Rc<Shard>) {
+    if !shard.node.tiers() {
+        return;
+    }
+    shard.remote.enable(shard.node.cluster_id());
+    spawn(schedule(Rc::clone(shard)));
+    if shard.id() == 0 {
+        spawn(topic_deletion::purge_periodically(Rc::clone(shard)));
+    }
+}
+
+fn apply_rates(shard: &Shard, image: &MetadataImage) {
+    let (remote, config) = (&shard.node.remote, &shard.node.config.remote);
+    let rate = |name: &str| image.dynamic.get(name).and_then(|set| set.value.trim().parse().ok());
+    let copy = rate("remote.log.manager.copy.max.bytes.per.second");
+    let fetch = rate("remote.log.manager.fetch.max.bytes.per.second");
+    remote.copy_throttle.set(copy.or(config.copy_bytes_per_s));
+    remote.fetch_throttle.set(fetch.or(config.fetch_bytes_per_s));
+}
+
+async fn schedule(shard: Rc<Shard>) {
+    let (slots, mut next_round) = (Budget::new(CONCURRENCY), Nanos(0));
+    while !shard.stopping.get() {
+        let (image, changes, now) = (shard.image(), shard.hosted_changes.get(), clock::now());
+        let is_round = now >= next_round;
+        if is_round {
+            next_round = now + shard.node.config.remote.task_interval;
+            shard.node.remote.buffers().trim(now);
+            shard
+                .remote
+                .bootstrapped
+                .borrow_mut()
+                .retain(|id, _| image.by_id.contains_key(&id.topic_id));
+        }
+        apply_rates(&shard, &image);
+        let mut slice = Slice::begin();
+        for hosted in shard.all_hosted().iter().map(Rc::downgrade).collect::<Vec<_>>() {
+            if let Some(hosted) = hosted.upgrade() {
+                consider(&shard, &hosted, is_round.then_some(&slots));
+            }
+            slice.rest().await;
+        }
+        let is_same =
+            || Arc::ptr_eq(&image, &shard.image()) && changes == shard.hosted_changes.get();
+        let changed = shard.membership.changed.until(|| (!is_same()).then_some(()));
+        timer::before(Some(next_round), changed).await;
+    }
+}
+
+fn urgent_work(shard: &Shard, hosted: &HostedPartition, topic: &TopicImage) -> Option<Urgent> {
+    let placed = topic.placed(hosted.id.partition.0)?;
+    let epoch = placed.leader_epoch;
+    if placed.leader == shard.node.id() {
+        return hosted.must_reconcile(topic, placed).then_some(Urgent::Reconcile(epoch));
+    }
+    let is_new = topic.tiering.is_enabled && hosted.tier.compared_in.get() != Some(epoch);
+    (is_new && shard.is_spare_replica(hosted.id, epoch)).then_some(Urgent::Follow(epoch))
+}
+
+/// Starts a task for a partition that has urgent work, or for any tiered one if `slots` are given.
+fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<Budget>>) {
+    let (image, tier) = (shard.image(), &hosted.tier);
+    let Some(topic) = image.by_id.get(&hosted.id.topic_id) else { return };
+    let is_tiered =
+        topic.tiering.is_enabled || topic.tiering.deletes_on_disable || tier.start().is_some();
+    if !is_tiered || tier.is_busy.get() || hosted.is_closing() || hosted.log.is_offline() {
+        return;
+    }
+    let (urgent, is_rested) =
+        (urgent_work(shard, hosted, topic), clock::now() >= tier.retry.get().0);
+    if let Some(work) = urgent.filter(|work| is_rested || matches!(work, Urgent::Follow(_))) {
+        tier.is_busy.set(true);
+        spawn(run_urgent(Rc::clone(shard), Rc::clone(hosted), work));
+    } else if let Some(slots) = slots.filter(|_| is_rested && !hosted.is_in_doubt()) {
+        tier.is_busy.set(true);
+        spawn(run_routine(Rc::clone(shard), Rc::downgrade(hosted), Rc::clone(slots)));
+    }
+}
+
+async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent) {
+    let result = match work {
+        Urgent::Reconcile(epoch) => bootstrap::reconcile(&shard, &hosted, epoch).await,
+        Urgent::Follow(epoch) => {
+            let result = bootstrap::follow(&shard, &hosted, epoch).await;
+            // After a failure the follower fetches from its leader, which may still have everything.
+            hosted.tier.compared_in.set(Some(epoch));
+            let was_held = hosted.log.log_end() == Offset::ZERO;
+            shard.hosted_changes.set(shard.hosted_changes.get() + u64::from(was_held));
+            result
+        }
+    };
+    settle(&shard, &hosted, result.map(|()| true));
+    hosted.tier.is_busy.set(false);
+    shard.membership.changed.notify();
+}
+
+/// The reference is weak while the task queues, so that the partition can move to another shard.
+async fn run_routine(shard: Rc<Shard>, hosted: Weak<HostedPartition>, slots: Rc<Budget>) {
+    let (mut compaction, mut has_more) = (Compaction::default(), false);
+    loop {
+        if !std::mem::take(&mut has_more) {
+            compaction.until_first(shard.node.config.remote.task_interval).await;
+        }
+        let _slot = slots.take(1).await;
+        let Some(hosted) = hosted.upgrade() else { return };
+        let topic = shard.image().by_id.get(&hosted.id.topic_id).cloned();
+        let mut compacts = false;
+        if let Some(topic) = topic.filter(|_| !hosted.is_closing() && !shard.stopping.get()) {
+            hosted.tier.is_working.set(true);
+            let result =
+                Box::pin(maintain(&shard, &hosted, &topic, &mut has_more, &mut compaction)).await;
+            has_more &= result.is_ok();
+            compacts = compaction.continues(result.is_ok());
+            settle(&shard, &hosted, result);
+            if hosted.role() == Role::Leads && topic.tiering.copies && !hosted.is_closing() {
+                upload::report_lag(&hosted).await;
+            }
+            hosted.tier.is_working.set(false);
+        }
+        if !has_more && !compacts {
+            return hosted.tier.is_busy.set(false);
+        }
+    }
+}
+
+/// Reports the result of a round, and backs off unless it is `Ok(true)`.
+fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>) {
+    let (tier, interval) = (&hosted.tier, shard.node.config.remote.task_interval);
+    let backoff = match result {
+        Ok(true) | Err(Failure::Ended) => Duration::ZERO,
+        _ => (tier.retry.get().1 * 2).clamp(interval, interval * BACKOFF_INTERVALS_MAX),
+    };
+    tier.retry.set((clock::now() + backoff, backoff));
+    let stall = match &result {
+        Ok(_) => tier.status.get().stall.filter(|stall| *stall == Stall::Transaction),
+        Err(Failure::Ended | Failure::Fenced(Fenced::Deleted)) => None,
+        Err(Failure::Fenced(_)) => Some(Stall::Fenced),
+        Err(Failure::Mismatch(_) | Failure::Corrupt(_)) => Some(Stall::Mismatch),
+        Err(Failure::NoStore | Failure::Store(_) | Failure::Local(_)) => Some(Stall::Store),
+    };
+    tier.report(|status| status.stall = stall);
+    if let (Err(failure), Some(_)) = (result, stall) {
+        shard.node.remote.count(&failure);
+        config::logging::warning_of!(
+            None,
+            "Tiering of the partition is paused, and its records stay local.",
+            partition = hosted.name,
+            error = failure
+        );
+    }
+}
+
+/// One round of a replica. Returns false if a follower waits for its leader's uploads.
+async fn maintain(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    topic: &TopicImage,
+    has_more: &mut bool,
+    compaction: &mut Compaction,
+) -> Result<bool, Failure> {
+    let rules = &topic.tiering;
+    let local_start = hosted.log.log_start();
+    if !rules.is_enabled && rules.deletes_on_disable && hosted.log_start() < local_start {
+        hosted.delete_records(Some(local_start)).await.map_err(|_| Failure::Ended)?;
+        hosted.wake_copies(&**shard);
+        hosted.complain(&event!(
+            "Tiering was disabled, which deleted the remote records.",
+            log_start_offset = local_start
+        ));
+    }
+    let state = hosted.tier.leader.take();
+    if hosted.role() == Role::Leads {
+        let epoch = hosted.leader.borrow().epoch();
+        let mut state =
+            state.filter(|state| state.epoch == epoch).unwrap_or_else(|| new_state(shard, epoch));
+        let led = lead(shard, hosted, topic, &mut state, has_more, compaction).await;
+        hosted.tier.leader.set(Some(state));
+        led?;
+    } else {
+        hosted
+            .tier
+            .status
+            .set(TierStatus { stall: hosted.tier.status.get().stall, ..Default::default() });
+    }
+    if !rules.is_enabled || hosted.log.log_end() == Offset::ZERO {
+        return Ok(true);
+    }
+    Ok(eviction::evict(shard, hosted, topic).await? || hosted.role() == Role::Leads)
+}
+
+fn new_state(shard: &Shard, epoch: LeaderEpoch) -> Box<LeaderState> {
+    Box::new(LeaderState {
+        epoch,
+        stored: None,
+        is_claimed: false,
+        swapped_at: None,
+        producers: None,
+        pending_since: None,
+        retired: VecDeque::new(),
+        sweep_at: clock::now() + shard.node.config.remote.delete_delay,
+    })
+}
+
+async fn lead(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    topic: &TopicImage,
+    state: &mut LeaderState,
+    has_more: &mut bool,
+    compaction: &mut Compaction,
+) -> Result<(), Failure> {
+    let (archive, rules) = (shard.remote.archive().await?, &topic.tiering);
+    let leader = &mut Leadership { shard, hosted, archive, state };
+    let round = async {
+        if leader.state.stored.is_none() {
+            leader.read().await?;
+        }
+        if !rules.is_enabled && rules.deletes_on_disable {
+            garbage::clear(leader).await?;
+        }
+        garbage::apply_retention(leader, topic.retention).await?;
+        garbage::trim(leader).await?;
+        match rules.copies {
+            true => *has_more = upload::upload_due(leader, rules).await?,
+            false => hosted.tier.report(|status| (status.lag_bytes, status.due_since) = (0, None)),
+        }
+        if let Some(cleaning) = topic.compaction.filter(|_| rules.is_enabled) {
+            Box::pin(compaction::compact_if_due(leader, cleaning, compaction)).await?;
+        }
+        garbage::collect(leader).await
+    };
+    let result = round.await;
+    if result.is_err() {
+        leader.sweep_soon();
+    }
+    result
+}

@@ -1,0 +1,71 @@
+//! The metrics of tiered storage, which only a broker with a store exports.
+
+use crate::observe::metrics::{put_header, put_metric};
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::remote_log::Stall;
+use crate::shard::node::Node;
+use runtime::clock;
+use std::fmt::Write as _;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+
+const STALLS: [(Stall, &str); 4] = [
+    (Stall::Store, "store"),
+    (Stall::Transaction, "transaction"),
+    (Stall::Fenced, "fenced"),
+    (Stall::Mismatch, "mismatch"),
+];
+
+/// The sums over the partitions of one shard.
+#[derive(Default)]
+pub(crate) struct TierFigures {
+    lag_bytes: u64,
+    lag_ns_max: u64,
+    stored_bytes: u64,
+    stalled: [usize; STALLS.len()],
+}
+
+impl TierFigures {
+    pub(crate) fn of(partitions: &[Rc<HostedPartition>]) -> Self {
+        let (mut figures, now) = (Self::default(), clock::now());
+        for hosted in partitions.iter().filter(|hosted| hosted.tier.has_store) {
+            let status = hosted.tier.status.get();
+            status.stall.inspect(|stall| figures.stalled[*stall as usize] += 1);
+            if hosted.role() == Role::Leads {
+                figures.lag_bytes += status.lag_bytes;
+                figures.stored_bytes += status.stored_bytes;
+                let lag_ns = status.due_since.map_or(0, |since| now.since(since));
+                figures.lag_ns_max = figures.lag_ns_max.max(lag_ns);
+            }
+        }
+        figures
+    }
+}
+
+/// Writes the metrics in Prometheus's text format.
+pub(crate) fn put(node: &Node, shards: &[&TierFigures], out: &mut String) {
+    let Some(store) = &node.remote.store else { return };
+    let counts = store.counts();
+    let mut by_operation = |name: &str, value: fn(&object_store::OperationCounts) -> u64| {
+        put_header(out, name);
+        for one in &counts {
+            let _ = writeln!(out, "{name}{{operation=\"{}\"}} {}", one.operation, value(one));
+        }
+    };
+    by_operation("weir_remote_requests_total", |one| one.requests);
+    by_operation("weir_remote_request_errors_total", |one| one.errors);
+    by_operation("weir_remote_bytes_total", |one| one.bytes);
+    let sum = |of: fn(&TierFigures) -> u64| shards.iter().map(|shard| of(shard)).sum::<u64>();
+    let lag_ns = shards.iter().map(|shard| shard.lag_ns_max).max().unwrap_or(0);
+    put_metric(out, "weir_remote_upload_lag_bytes", sum(|shard| shard.lag_bytes));
+    put_metric(out, "weir_remote_upload_lag_seconds", lag_ns as f64 / 1e9);
+    put_header(out, "weir_remote_partitions_stalled");
+    for (stall, reason) in STALLS {
+        let count: usize = shards.iter().map(|shard| shard.stalled[stall as usize]).sum();
+        let _ = writeln!(out, "weir_remote_partitions_stalled{{reason=\"{reason}\"}} {count}");
+    }
+    put_metric(out, "weir_remote_stored_bytes", sum(|shard| shard.stored_bytes));
+    put_metric(out, "weir_remote_cache_bytes", node.remote.cache_memory.used());
+    put_metric(out, "weir_remote_corrupt_objects_total", node.remote.corrupt_objects.load(Relaxed));
+    put_metric(out, "weir_remote_bootstraps_total", node.remote.bootstraps.load(Relaxed));
+}

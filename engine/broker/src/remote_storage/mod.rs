@@ -1,0 +1,20 @@
+//! Tiered storage of a shard's partitions: uploads, eviction, retention in the bucket, and cold reads.
+//!
+//! `maintenance` runs one task at a time for each partition. No network wait holds up a fetch or a produce.
+//! `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a cluster from the bucket.
+
+mod agreement;
+mod bootstrap;
+mod compaction;
+mod compaction_pass;
+mod eviction;
+mod garbage;
+mod leader;
+pub(crate) mod lookup;
+pub(crate) mod maintenance;
+pub(crate) mod metrics;
+pub(crate) mod reads;
+pub mod restore;
+pub(crate) mod state_snapshots;
+pub(crate) mod topic_deletion;
+mod upload;

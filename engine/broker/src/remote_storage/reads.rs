@@ -1,0 +1,302 @@
+//! Serves records from the bucket.
+//!
+//! A fetch reads only the cache. On a miss it gets nothing for that partition, and a download starts that
+//! belongs to the shard and wakes the partition's fetches. Cold partitions therefore load in parallel, hot
+//! ones never wait, and a download outlives its fetch.
+
+use crate::partitions::hosted_partition::HostedPartition;
+use crate::shard::shard::Shard;
+use config::logging::event;
+use model::{ErrorCode, Offset, TopicPartition};
+use object_store::ErrorKind;
+use partition::Aborted;
+use remote_storage::cache::{CachedChunk, Download, Progress};
+use remote_storage::failure::Failure;
+use remote_storage::{Chunk, Entry, Footer, Head};
+use runtime::buffer::SharedBytes;
+use runtime::{clock, spawn, timer};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// After a failed download, fetches of its offset get an error for this time.
+const RETRY: Duration = Duration::from_secs(1);
+const TRIM_INTERVAL: Duration = Duration::from_millis(50);
+const THROTTLE_WAIT: Duration = Duration::from_millis(20);
+/// The number of offsets that a shard's fetches may wait for. Further fetches wait until their timeout.
+const REQUESTED_MAX: usize = 10_000;
+/// A sequential reader's window grows to 2, 8 and then this number of chunks.
+const WINDOW_MAX: usize = 48;
+/// One request reads ahead at most this many chunks.
+const CHUNKS_PER_REQUEST: usize = 4;
+
+/// Appends whole batches from the one that holds `offset`, below `below` and up to `bytes_max`, but at
+/// least one. Returns the aborted transactions among them. Appends nothing if they are not cached.
+///
+/// # Errors
+/// `KafkaStorageError` after a failed download. An offset is never out of range here, because consumers
+/// would then skip records.
+pub(crate) fn read_cached(
+    shard: &Shard,
+    id: TopicPartition,
+    (offset, below): (Offset, Offset),
+    bytes_max: usize,
+    out: &mut Vec<SharedBytes>,
+) -> Result<Vec<Aborted>, ErrorCode> {
+    let (mut next, mut total, mut aborted) = (offset, 0, Vec::<Aborted>::new());
+    while next < below {
+        let Some(chunk) = shard.remote.cache.find(id, next) else {
+            if total == 0 {
+                request(shard, id, offset)?;
+            }
+            break;
+        };
+        let (from, mut range) = (next, 0..0);
+        for batch in Chunk::batches(&chunk.bytes) {
+            let bytes = batch.bytes().len();
+            if batch.last_offset() < from {
+                range = range.end + bytes..range.end + bytes;
+            } else if batch.base_offset() < below && (total == 0 || total + bytes <= bytes_max) {
+                (range.end, total, next) =
+                    (range.end + bytes, total + bytes, batch.last_offset().plus(1));
+            } else {
+                break;
+            }
+        }
+        if range.is_empty() {
+            break;
+        }
+        // A small part must not keep the whole chunk in memory after its eviction.
+        out.push(match range.len() < chunk.bytes.len() / 2 {
+            true => SharedBytes::copy_of(&chunk.bytes[range]),
+            false => chunk.bytes.slice(range),
+        });
+        aborted.extend(chunk.aborted.iter().filter(|one| one.first < next && one.last >= from));
+        let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
+        if chunk.on_read(progress) {
+            let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
+            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(2 * chunk.window * chunk.window)));
+        }
+        if progress == Progress::Started {
+            break;
+        }
+    }
+    aborted.sort_by_key(|one| (one.first, one.producer));
+    aborted.dedup_by_key(|one| (one.first, one.producer));
+    Ok(aborted)
+}
+
+fn request(shard: &Shard, id: TopicPartition, offset: Offset) -> Result<(), ErrorCode> {
+    let mut requested = shard.remote.requested.borrow_mut();
+    match requested.get(&(id, offset)) {
+        Some(Some(_)) => return Err(ErrorCode::KafkaStorageError),
+        None if requested.len() < REQUESTED_MAX => _ = requested.insert((id, offset), None),
+        _ => return Ok(()),
+    }
+    let shard = shard.rc();
+    spawn(async move {
+        let failure = load(&shard, id, offset).await.err();
+        if let Some(failure) = &failure {
+            report(&shard, id, offset, failure);
+            shard.remote.requested.borrow_mut().insert((id, offset), Some(clock::now() + RETRY));
+        }
+        shard.replica(id).inspect(|hosted| hosted.wake_all(&*shard));
+        if failure.is_some() {
+            timer::sleep(RETRY).await;
+        }
+        shard.remote.requested.borrow_mut().remove(&(id, offset));
+    });
+    Ok(())
+}
+
+/// Counts and logs a failed read.
+pub(super) fn report(shard: &Shard, id: TopicPartition, offset: Offset, failure: &Failure) {
+    shard.node.remote.count(failure);
+    if let Some(hosted) = shard.replica(id).filter(|_| !matches!(failure, Failure::Ended)) {
+        hosted.complain(&event!(
+            "Failed to read from the bucket.",
+            offset = offset,
+            error = failure
+        ));
+    }
+}
+
+fn is_named(head: &Head, entry: &Entry) -> bool {
+    head.entry_at(entry.base()).is_some_and(|named| named.name == entry.name)
+}
+
+/// Notes a head that was read or written, and drops the cached chunks of the objects that it replaces.
+pub(super) fn see(shard: &Shard, hosted: &HostedPartition, head: &Rc<Head>) {
+    if let Some(before) = hosted.tier.head().filter(|before| before.sequence < head.sequence) {
+        let replaced = before.entries.iter().filter(|entry| !is_named(head, entry));
+        replaced.for_each(|entry| shard.remote.cache.forget(hosted.id, entry));
+    }
+    hosted.tier.see(head);
+}
+
+/// A head that `is_enough`, or else the current one.
+pub(super) async fn head(
+    shard: &Shard,
+    id: TopicPartition,
+    is_enough: impl Fn(&Head) -> bool,
+) -> Result<Rc<Head>, Failure> {
+    let turn = shard.remote.reading.take((id, None));
+    turn.come().await;
+    let known = shard.replica(id).ok_or(Failure::Ended)?.tier.head();
+    if let Some(known) = known.filter(|known| is_enough(known)) {
+        return Ok(known);
+    }
+    let head = shard.remote.readable().await?.head(id).await?.head;
+    shard.replica(id).inspect(|hosted| see(shard, hosted, &head));
+    Ok(head)
+}
+
+/// The footer of an object, from the cache if possible.
+pub(super) async fn footer(
+    shard: &Shard,
+    id: TopicPartition,
+    entry: &Entry,
+) -> Result<Rc<Footer>, Failure> {
+    let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
+    turn.come().await;
+    if let Some(footer) = cache.footer(id, entry.name) {
+        return Ok(footer);
+    }
+    let footer = Rc::new(shard.remote.readable().await?.footer(id, entry).await?);
+    let bytes = entry.footer_bytes as usize;
+    cache.keep_footer((id, entry.name), Rc::clone(&footer), bytes, shard.routes.active_shards());
+    Ok(footer)
+}
+
+/// Returns the chunk that covers an offset, and downloads it if necessary.
+pub(crate) async fn load(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    offset: Offset,
+) -> Result<Rc<CachedChunk>, Failure> {
+    if let Some(chunk) = shard.remote.cache.find(id, offset) {
+        return Ok(chunk);
+    }
+    let known = head(shard, id, |head| offset < head.end).await?;
+    match Box::pin(load_by(shard, id, offset, &known)).await {
+        // Compaction may have replaced the object.
+        Err(Failure::Store(error)) if error.kind == ErrorKind::NotFound => {
+            let newer = head(shard, id, |head| head.sequence > known.sequence).await?;
+            Box::pin(load_by(shard, id, offset, &newer)).await
+        }
+        loaded => loaded,
+    }
+}
+
+async fn load_by(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    offset: Offset,
+    head: &Head,
+) -> Result<Rc<CachedChunk>, Failure> {
+    let entry = head.entry_at(offset).ok_or_else(|| {
+        Failure::Mismatch(format!(
+            "the bucket has only the offsets from {} to {}",
+            head.start, head.end
+        ))
+    })?;
+    let (footer, cache) = (footer(shard, id, entry).await?, &shard.remote.cache);
+    let chunk = &footer.chunks[footer.chunk_index(offset)];
+    loop {
+        if let Some(cached) = cache.find(id, offset) {
+            return Ok(cached);
+        }
+        let Some(mut download) = cache.begin(id, chunk) else {
+            cache.until_settled(id, chunk).await;
+            continue;
+        };
+        download.reserve(chunk).await;
+        let wanted = vec![(download, *chunk)];
+        let loaded = fetch(shard, id, (head, entry, &footer), wanted, 1).await?.pop();
+        return loaded.ok_or(Failure::Ended)?;
+    }
+}
+
+/// Downloads consecutive chunks of an object into the cache.
+async fn fetch(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    (head, entry, footer): (&Head, &Entry, &Footer),
+    wanted: Vec<(Download, Chunk)>,
+    window: usize,
+) -> Result<Vec<Result<Rc<CachedChunk>, Failure>>, Failure> {
+    if !shard.remote.trims_cache.replace(true) {
+        spawn(trim_cache(Rc::clone(shard)));
+    }
+    let chunks: Vec<Chunk> = wanted.iter().map(|(_, chunk)| *chunk).collect();
+    let throttle = &shard.node.remote.fetch_throttle;
+    while throttle.is_spent(clock::now()) {
+        timer::sleep(THROTTLE_WAIT).await;
+    }
+    throttle.on_copied(chunks.iter().map(|chunk| chunk.bytes as usize).sum(), clock::now());
+    let parts = shard.remote.readable().await?.chunks(id, entry, &chunks).await?;
+    let complete =
+        |((download, chunk), bytes): ((Download, Chunk), Result<SharedBytes, Failure>)| {
+            let all = footer.aborted.iter().chain(&head.aborted);
+            let aborted = all.filter(|one| one.first < chunk.end && one.last >= chunk.base);
+            Ok(download.complete(bytes?, aborted.copied().collect(), window))
+        };
+    let loaded = wanted.into_iter().zip(parts).map(complete).collect();
+    // Compaction may have replaced the object during the download.
+    let newest = shard.replica(id).and_then(|hosted| hosted.tier.head());
+    if newest.is_some_and(|newest| !is_named(&newest, entry)) {
+        shard.remote.cache.forget(id, entry);
+    }
+    Ok(loaded)
+}
+
+/// Starts to download the `window` chunks from an offset on, also of later objects, as far as memory is
+/// free. A failure is left to the reader that needs the chunk.
+async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: usize) {
+    let known = |hosted: Rc<HostedPartition>| Some((hosted.tier.head()?, hosted.log.log_start()));
+    let Some((head, local_start)) = shard.replica(id).and_then(known) else { return };
+    let (mut left, is_wide) = (window, window >= 2 * CHUNKS_PER_REQUEST);
+    for entry in head.entries_from(from).iter().take_while(|entry| entry.base() < local_start) {
+        // With a wide window the next footer is loaded early, so that downloads never wait for it.
+        if left == 0 && !is_wide {
+            return;
+        }
+        let Ok(footer) = footer(&shard, id, entry).await else { return };
+        if left == 0 {
+            return;
+        }
+        let first = footer.chunk_index(from);
+        // Whole groups keep the requests large while the window slides by single chunks.
+        let group = if is_wide { CHUNKS_PER_REQUEST } else { 1 };
+        let end = (first + left).next_multiple_of(group).min(footer.chunks.len());
+        left = left.saturating_sub(end - first);
+        let mut runs: Vec<Vec<(Download, Chunk)>> = Vec::new();
+        for chunk in footer.chunks[first..end].iter().take_while(|chunk| chunk.base < local_start) {
+            let Some(mut download) = shard.remote.cache.begin(id, chunk) else { continue };
+            if !download.try_reserve(chunk) {
+                left = 0;
+                break;
+            }
+            match runs
+                .last_mut()
+                .filter(|run| run.len() < group && run[run.len() - 1].1.end == chunk.base)
+            {
+                Some(run) => run.push((download, *chunk)),
+                None => runs.push(vec![(download, *chunk)]),
+            }
+        }
+        for run in runs {
+            let (shard, head, entry, footer) =
+                (Rc::clone(&shard), Rc::clone(&head), *entry, Rc::clone(&footer));
+            spawn(
+                async move { drop(fetch(&shard, id, (&head, &entry, &footer), run, window).await) },
+            );
+        }
+    }
+}
+
+async fn trim_cache(shard: Rc<Shard>) {
+    while shard.remote.cache.trim() {
+        timer::sleep(TRIM_INTERVAL).await;
+    }
+    shard.remote.trims_cache.set(false);
+}

@@ -1,0 +1,204 @@
+//! Decides the catalog and the first leader epoch of a restored broker. It does no I/O.
+
+use crate::remote_storage::restore::report::{Loss, RestoreReport};
+use crate::remote_storage::restore::survey::Survey;
+use crate::shard::producer_ids::first_of;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, setting_of};
+use metadata::effective_config::{EffectiveConfig, SettingValues};
+use metadata::standalone::StoredRecords;
+use metadata::topic_settings::{TIERED, TOPIC_SETTINGS};
+use model::{LeaderEpoch, Topic, TopicId};
+use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use storage::directory::catalog::Catalog;
+use wire::metadata_records::MetadataRecord;
+
+/// The source cluster may have had elections or restarts that the bucket does not show, and its
+/// clients ignore a leader with a lower epoch than they have seen. A restore skips this many epochs.
+const SKIPPED_EPOCHS: i64 = 1000;
+/// A standalone broker's producer ids start at its epoch times 2^40, and must fit 63 bits.
+const EPOCH_MAX: i64 = 1 << 22;
+/// A client can put any producer id into a batch. Those of higher epochs were not issued by a broker.
+const ISSUED_EPOCH_MAX: i64 = 1 << 18;
+/// The settings whose defaults decide which records a broker deletes from the bucket.
+const PINNED: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
+
+/// The metadata of the restored broker.
+pub(super) struct Plan {
+    pub(super) catalog: Catalog,
+    pub(super) tiered: BTreeSet<TopicId>,
+    /// The epoch in which the restore writes. The broker starts in the next one.
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Plan {
+    /// Plans for a broker with the `configured` settings, and adds its decisions to the report.
+    pub(super) fn of(
+        survey: &Survey,
+        configured: &SettingValues,
+        report: &mut RestoreReport,
+    ) -> Result<Self, String> {
+        let mut plan =
+            Self { catalog: Catalog::default(), tiered: BTreeSet::new(), epoch: epoch_of(survey)? };
+        let mut dropped = Vec::new();
+        plan.add_topics(survey, configured, report);
+        plan.catalog.topics.extend(survey.offsets_topic.clone());
+        for Topic { name, settings, .. } in &mut plan.catalog.topics {
+            // The throttles of a reassignment name brokers that no longer exist.
+            settings.retain(|setting, _| !setting.ends_with(".replication.throttled.replicas"));
+            keep_valid(RESOURCE_TOPIC, &format!("topic {name}"), settings, &mut dropped);
+        }
+        let mut stored = StoredRecords::default();
+        for entry in &survey.entries {
+            match entry {
+                MetadataEntry::Group { id, settings } => {
+                    let settings =
+                        plan.catalog.groups.entry(id.clone()).or_insert(settings.clone());
+                    keep_valid(RESOURCE_GROUP, &format!("group {id}"), settings, &mut dropped);
+                }
+                MetadataEntry::Record(text) => {
+                    let record = STANDARD.decode(text).ok();
+                    let record = record.and_then(|bytes| MetadataRecord::decode(&bytes).ok());
+                    let unknown = "the metadata snapshot has a record that this release cannot \
+                                   read; use the release that wrote it";
+                    Arc::make_mut(&mut stored.security).apply(&record.ok_or(unknown)?)?;
+                }
+                MetadataEntry::Cluster(_) | MetadataEntry::Topic(_) => {}
+            }
+        }
+        let mut defaults = survey.cluster.dynamic_defaults.clone();
+        keep_valid(RESOURCE_BROKER, "all brokers", &mut defaults, &mut dropped);
+        stored.on_brokers.insert(String::new(), defaults);
+        plan.catalog.secured = Arc::new(stored.encode());
+        report.acls = stored.security.acls.iter().count();
+        report.quotas = stored.security.quotas.entries().count();
+        report.scram_credentials = stored.security.credentials().count();
+        report.topics = survey.topics.len();
+        report.leader_epoch = plan.epoch.0 + 1;
+        report.first_producer_id = first_of(LeaderEpoch(report.leader_epoch));
+        let message = "This release does not accept these settings.";
+        report.not_restored.extend(Loss::of("settings", message, dropped));
+        let message = "The source broker's configuration had other topic defaults. Add these \
+                       settings to keep them.";
+        let differing = differing_defaults(&survey.cluster, configured);
+        report.changed.extend(Loss::of("static_defaults", message, differing));
+        Ok(plan)
+    }
+
+    fn add_topics(
+        &mut self,
+        survey: &Survey,
+        configured: &SettingValues,
+        report: &mut RestoreReport,
+    ) {
+        let [before, after] = [&survey.cluster.static_defaults, configured].map(|defaults| {
+            let layers = defaults.iter().chain(&survey.cluster.dynamic_defaults);
+            SettingValues::from_iter(layers.map(|(name, value)| (name.clone(), value.clone())))
+        });
+        let (mut adjusted, mut pinned) = (Vec::new(), Vec::new());
+        for surveyed in &survey.topics {
+            let (mut topic, mut is_tiered) = (surveyed.topic.clone(), surveyed.is_tiered);
+            let first = topic.ids().next().expect("the survey has checked the partition count");
+            let extents = survey.extents.range(first..);
+            for (id, extent) in extents.take_while(|(id, _)| id.topic_id == first.topic_id) {
+                is_tiered |= extent.has_objects;
+                topic.partitions = topic.partitions.max(id.partition.0 + 1);
+            }
+            if (is_tiered, topic.partitions) != (surveyed.is_tiered, surveyed.topic.partitions) {
+                adjusted.push(topic.name.to_string());
+            }
+            if is_tiered {
+                self.tiered.insert(topic.id);
+                topic.settings.insert(TIERED.to_owned(), "true".to_owned());
+                for setting in TOPIC_SETTINGS.iter().filter(|one| PINNED.contains(&one.name)) {
+                    let [old, new] = [&before, &after].map(|on_broker| {
+                        EffectiveConfig { on_topic: &topic.settings, on_broker }.value_of(setting)
+                    });
+                    if old.value != new.value {
+                        pinned.push(format!("{}: {}={}", topic.name, setting.name, old.value));
+                        topic.settings.insert(setting.name.to_owned(), old.value);
+                    }
+                }
+            }
+            self.catalog.topics.push(topic);
+        }
+        let message = "These topics were tiered or got more partitions after the snapshot, and \
+                       are restored as the bucket shows them.";
+        report.changed.extend(Loss::of("topics_newer_than_snapshot", message, adjusted));
+        let message = "These values were defaults of the source broker. They are now set on the \
+                       topics, so that this broker's defaults delete no records.";
+        report.changed.extend(Loss::of("pinned_settings", message, pinned));
+    }
+}
+
+/// An epoch above every leader epoch in the bucket, whose producer ids are above every issued one.
+fn epoch_of(survey: &Survey) -> Result<LeaderEpoch, String> {
+    let of_producer_id = |id: i64| id / first_of(LeaderEpoch(1));
+    let extents = survey.extents.values();
+    let producers = extents.clone().flat_map(|extent| &extent.producer_ids);
+    let producers = producers.map(|id| of_producer_id(*id)).filter(|at| *at < ISSUED_EPOCH_MAX);
+    let leaders = extents.map(|extent| extent.leader_epoch).chain([survey.cluster.leader_epoch]);
+    let mark = of_producer_id(survey.cluster.producer_id_mark).max(0);
+    let highest = leaders.map(i64::from).chain(producers).fold(mark, i64::max);
+    if highest + SKIPPED_EPOCHS > EPOCH_MAX {
+        return Err(format!(
+            "the bucket has leader epoch {highest}, and a standalone broker cannot lead in an \
+             epoch above {EPOCH_MAX}; restore without that topic by --skip-topic"
+        ));
+    }
+    Ok(LeaderEpoch((highest + SKIPPED_EPOCHS) as i32))
+}
+
+/// Removes the settings that a broker would refuse, and lists them.
+fn keep_valid(resource: i8, owner: &str, settings: &mut SettingValues, dropped: &mut Vec<String>) {
+    settings.retain(|name, value| {
+        match setting_of(resource, name).and_then(|setting| setting.kind.read(value)) {
+            Ok(read) => *value = read,
+            Err(_) => {
+                dropped.push(format!("{owner}: {name}"));
+                return false;
+            }
+        }
+        true
+    });
+}
+
+fn differing_defaults(cluster: &ClusterEntry, configured: &SettingValues) -> Vec<String> {
+    let is_in_force = |name: &String| !cluster.dynamic_defaults.contains_key(name);
+    let differing = cluster.static_defaults.iter();
+    let differing = differing.filter(|(name, value)| configured.get(*name) != Some(*value));
+    let differing = differing.filter(|(name, _)| is_in_force(name));
+    differing.map(|(name, value)| format!("{name}={value}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::remote_storage::restore::survey::{Extent, SurveyedTopic};
+    use model::{PartitionIndex, TopicName, TopicPartition};
+
+    #[test]
+    fn the_bucket_corrects_an_old_snapshot_and_a_forged_producer_id_is_ignored() {
+        let (topic_id, name) = (TopicId([1; 16]), TopicName::new("t").unwrap());
+        let settings = SettingValues::from([("no.such.setting".to_owned(), "1".to_owned())]);
+        let topic = Topic { id: topic_id, name, partitions: 1, settings };
+        let mut survey = Survey::default();
+        survey.topics.push(SurveyedTopic { topic, is_tiered: false });
+        let producer_ids = vec![first_of(LeaderEpoch(40)) + 7, i64::MAX];
+        let extent =
+            Extent { has_objects: true, leader_epoch: 9, producer_ids, ..Extent::default() };
+        survey.extents.insert(TopicPartition { topic_id, partition: PartitionIndex(2) }, extent);
+        let mut report = RestoreReport::default();
+        let plan = Plan::of(&survey, &SettingValues::new(), &mut report).unwrap();
+        let settings = SettingValues::from([(TIERED.to_owned(), "true".to_owned())]);
+        let topic = &plan.catalog.topics[0];
+        assert_eq!((topic.partitions, &topic.settings), (3, &settings));
+        assert_eq!(plan.epoch, LeaderEpoch(1040));
+        assert_eq!(report.not_restored[0].names, ["topic t: no.such.setting"]);
+        survey.cluster.leader_epoch = i32::MAX;
+        assert!(Plan::of(&survey, &SettingValues::new(), &mut report).is_err());
+    }
+}

@@ -1,0 +1,195 @@
+//! The steps of a restore: survey the bucket, fence the source cluster, and write the directory.
+
+use crate::remote_storage::restore::fencing::Takeover;
+use crate::remote_storage::restore::group_offsets::{self, Coordinator};
+use crate::remote_storage::restore::plan::Plan;
+use crate::remote_storage::restore::report::{Loss, RestoreReport, RestoredPartition};
+use crate::remote_storage::restore::source::{Source, for_each, open_bucket};
+use crate::remote_storage::restore::survey::{CONCURRENCY, Extent, Survey};
+use crate::remote_storage::restore::target::{self, Target};
+use config::Config;
+use metadata::topic_settings::is_internal;
+use model::{Offset, TopicPartition};
+use remote_storage::Layout;
+use remote_storage::failure::Failure;
+use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
+use remote_storage::snapshot_slot::{metadata_key, offsets_key};
+use runtime::clock;
+use std::collections::BTreeMap;
+
+/// The choices of `weir remote restore`.
+#[derive(Clone, Debug, Default)]
+pub struct RestoreOptions {
+    /// The id of the source cluster. It may be omitted if the bucket has only one.
+    pub source_cluster: Option<String>,
+    /// The topics to leave out. Their objects stay in the bucket.
+    pub skipped_topics: Vec<String>,
+    /// Whether to report only, and change nothing.
+    pub dry_run: bool,
+}
+
+type Extents = BTreeMap<TopicPartition, Extent>;
+
+/// Writes the first log directory of `config` from the bucket, and fences the source cluster.
+///
+/// # Errors
+/// One line with the cause, which also says if the source cluster may be fenced already.
+pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<RestoreReport, String> {
+    let text = |failure: Failure| failure.to_string();
+    let (bucket, store) = open_bucket(config)?;
+    if config.shadow.is_some() {
+        return Err("a restored broker cannot be a shadow; remove weir.shadow.of".to_owned());
+    }
+    target::check_empty(config).map_err(|error| error.to_string())?;
+    let source = Source::find(bucket, options.source_cluster.as_deref()).await.map_err(text)?;
+    check_new_cluster_id(config, &source).await.map_err(text)?;
+    let survey = Survey::take(&source, &options.skipped_topics).await.map_err(text)?;
+    let mut report = RestoreReport {
+        dry_run: options.dry_run,
+        store,
+        source_cluster_id: source.owner.cluster_id.clone(),
+        cluster_id: config.cluster_id.clone(),
+        generation: source.owner.generation.saturating_add(1),
+        directory: config.data_dirs[0].display().to_string(),
+        metadata_age_ms: clock::unix_ms().saturating_sub(survey.taken_ms).max(0),
+        ..RestoreReport::default()
+    };
+    let plan = Plan::of(&survey, &config.set, &mut report)?;
+    if options.dry_run {
+        let mut extents = survey.extents.clone();
+        extents.retain(|id, _| plan.tiered.contains(&id.topic_id));
+        describe(&source, &survey, &plan, &extents, &mut report);
+    } else {
+        source.archive.bucket.probe("probe/").await.map_err(|error| error.to_string())?;
+        let target = Target::create(config).await.map_err(|error| error.to_string())?;
+        report.cluster_id = Some(target.cluster_id().to_owned());
+        Box::pin(execute(&source, &survey, plan, target, &mut report)).await.map_err(
+            |failure| {
+                let source = &source.owner.cluster_id;
+                format!(
+                    "{failure}; cluster {source} may be fenced already, so run the restore again"
+                )
+            },
+        )?;
+    }
+    add_general_losses(config, options, survey, &mut report);
+    Ok(report)
+}
+
+/// Two clusters with one id would both take the bucket as theirs.
+async fn check_new_cluster_id(config: &Config, source: &Source) -> Result<(), Failure> {
+    let Some(id) = &config.cluster_id else { return Ok(()) };
+    let is_used = *id == source.owner.cluster_id
+        || source.archive.bucket.get(&Layout::of(id).owner()).await?.is_some();
+    if is_used && target::interrupted_cluster_id(config).await.as_ref() != Some(id) {
+        return Err(Failure::Mismatch(format!(
+            "weir.cluster.id (CLUSTER_ID) is {id}, which the bucket already knows; a restored \
+             cluster needs a new id, so change or remove the setting"
+        )));
+    }
+    Ok(())
+}
+
+async fn execute(
+    source: &Source,
+    survey: &Survey,
+    plan: Plan,
+    target: Target,
+    report: &mut RestoreReport,
+) -> Result<(), Failure> {
+    let takeover = Takeover::start(source, target.cluster_id(), plan.epoch).await?;
+    let layout = &source.archive.layout;
+    // The snapshot records this epoch, so that a later restore starts above it.
+    let cluster = ClusterEntry { leader_epoch: plan.epoch.0, ..survey.cluster.clone() };
+    let entries = [&survey.entries[..], &[MetadataEntry::Cluster(cluster)]].concat();
+    takeover.replace_snapshot(&metadata_key(layout), survey.taken_ms, &entries).await?;
+    let is_tiered = |id: &TopicPartition| plan.tiered.contains(&id.topic_id);
+    // A topic that is no longer tiered can still have heads, which the source must not use again.
+    let claimed = plan.catalog.ids().filter(|id| is_tiered(id) || survey.extents.contains_key(id));
+    let extents = for_each(claimed, CONCURRENCY, async |id: TopicPartition| {
+        let (head, extent, producers) = takeover.claim(id).await?;
+        if is_tiered(&id) && head.end > Offset::ZERO {
+            target.install(id, (&head, &producers), plan.epoch).await?;
+        }
+        Ok((id, extent))
+    });
+    let extents: Extents = extents.await?.into_iter().filter(|(id, _)| is_tiered(id)).collect();
+    let coordinators = describe(source, survey, &plan, &extents, report);
+    // New records reuse the lost offsets, so a later restore must not find the offsets from before.
+    for_each(coordinators, CONCURRENCY, async |coordinator: Coordinator| {
+        let Coordinator { id, records, entries, taken_ms } = coordinator;
+        takeover.replace_snapshot(&offsets_key(layout, id), taken_ms, &entries).await?;
+        Ok(target.write_log(id, &records, plan.epoch).await?)
+    })
+    .await?;
+    takeover.confirm().await?;
+    Ok(target.finish(plan.catalog, plan.epoch).await?)
+}
+
+/// Reports the partitions and the groups, and returns the groups' offsets.
+fn describe(
+    source: &Source,
+    survey: &Survey,
+    plan: &Plan,
+    extents: &Extents,
+    report: &mut RestoreReport,
+) -> Vec<Coordinator> {
+    let (mut empty, mut aborted, absent) = (Vec::new(), Vec::new(), Extent::default());
+    for topic in plan.catalog.topics.iter().filter(|topic| !is_internal(&topic.name)) {
+        let tiered = plan.tiered.contains(&topic.id);
+        empty.extend((!tiered).then(|| topic.name.to_string()));
+        for id in topic.ids() {
+            let extent = extents.get(&id).unwrap_or(&absent);
+            if extent.open_transactions > 0 {
+                aborted.push(format!("{}-{}", topic.name, id.partition));
+            }
+            report.partitions.push(RestoredPartition {
+                topic: topic.name.to_string(),
+                partition: id.partition.0,
+                tiered,
+                start_offset: extent.start.0,
+                end_offset: extent.log_end().0,
+                aborted_transactions: extent.open_transactions,
+            });
+        }
+    }
+    let message = "These topics are not tiered, so they are empty.";
+    report.not_restored.extend(Loss::of("local_topics", message, empty));
+    let message = "The transactions that were open at the end of these partitions are aborted.";
+    report.not_restored.extend(Loss::of("open_transactions", message, aborted));
+    let message = "The producer state in these objects is unreadable, so a transaction at their \
+                   end may be visible in part. Run `weir remote check --deep`.";
+    let unreadable = extents.values().filter_map(|extent| extent.unreadable.clone());
+    report.not_restored.extend(Loss::of("producer_state", message, unreadable.collect()));
+    let (layout, topics) = (&source.archive.layout, &plan.catalog.topics[..]);
+    group_offsets::restore((survey, layout), (topics, extents), clock::unix_ms(), report)
+}
+
+fn add_general_losses(
+    config: &Config,
+    options: &RestoreOptions,
+    survey: Survey,
+    report: &mut RestoreReport,
+) {
+    let lost = &mut report.not_restored;
+    let message = "The snapshot has no credentials for these SCRAM users. Create them again with \
+                   --add-scram or `weir user set`.";
+    lost.extend(Loss::of("scram_credentials", message, survey.cluster.omitted_users));
+    let message = "These topics were deleted after the snapshot, and stay deleted.";
+    lost.extend(Loss::of("deleted_topics", message, survey.deleted));
+    let message = "These topics were skipped. Their objects stay in the bucket.";
+    lost.extend(Loss::of("skipped_topics", message, options.skipped_topics.clone()));
+    let message =
+        "No snapshot names the topics of these prefixes. Their objects stay in the bucket.";
+    lost.extend(Loss::of("unknown_prefixes", message, survey.unknown_prefixes));
+    let message = "Records from the end offsets on, and changes after the snapshots, are lost.";
+    lost.push(Loss::general("recent_changes", message));
+    let message = "Transactional ids are not restored, and a transaction that spans partitions \
+                   may be restored in only some of them.";
+    lost.push(Loss::general("transactions", message));
+    if report.acls > 0 && config.guard.is_none() {
+        let message = "The cluster has ACLs, so the broker starts only with \
+                       authorizer.class.name=StandardAuthorizer.";
+        report.changed.push(Loss::general("authorizer", message));
+    }
+}

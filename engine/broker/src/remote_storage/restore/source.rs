@@ -1,0 +1,172 @@
+//! Finds a cluster in the bucket, and reads its snapshots and its lists of topics.
+
+use config::Config;
+use metadata::remote_storage_settings::STORE_URL;
+use model::limits::PARTITIONS_PER_TOPIC_MAX;
+use model::{PartitionIndex, TopicId, TopicPartition};
+use object_store::{Bucket, Store, Version};
+use remote_storage::failure::Failure;
+use remote_storage::objects::{Archive, StoredHead, read_owner};
+use remote_storage::snapshot_format::{self as format, Header};
+use remote_storage::{Layout, Owner, PartitionKey};
+use serde::de::DeserializeOwned;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The directory of a cluster in the bucket.
+pub(super) struct Source {
+    /// It is fenced, so it cannot change a head.
+    pub(super) archive: Archive,
+    /// The `owner` of the directory, and its version.
+    pub(super) owner: Owner,
+    pub(super) version: Version,
+}
+
+/// A snapshot as the bucket has it.
+pub(super) enum Snapshot<T> {
+    Intact(Header, Vec<T>),
+    Missing,
+    Unreadable(format::Unreadable),
+}
+
+/// The configured store, and its location for messages.
+pub(super) fn open_bucket(config: &Config) -> Result<(Rc<Bucket>, String), String> {
+    let unset = || format!("{STORE_URL} is not set; set it to s3://BUCKET/PREFIX or file:///DIR");
+    let store = Store::new(config.remote.store.clone().ok_or_else(unset)?);
+    let location = store.location();
+    Ok((Bucket::new(store), location))
+}
+
+/// The ids of the clusters that have created a directory for their data.
+async fn homes(bucket: &Bucket) -> Result<BTreeSet<String>, Failure> {
+    let is_key = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let mut homes = BTreeSet::new();
+    for directory in bucket.list_directories("").await? {
+        let key = format!("{directory}/owner");
+        if directory.bytes().all(is_key)
+            && !directory.starts_with('.')
+            && let Some((bytes, _)) = bucket.get(&key).await?
+        {
+            homes.insert(Owner::decode(&bytes).ok_or(Failure::Corrupt(key))?.home);
+        }
+    }
+    Ok(homes)
+}
+
+impl Source {
+    /// Finds the directory that a cluster uses or has used. Without an id there must be only one.
+    pub(super) async fn find(bucket: Rc<Bucket>, id: Option<&str>) -> Result<Self, Failure> {
+        let named = match id {
+            Some(id) => read_owner(&bucket, id).await?.map(|(owner, _)| owner.home),
+            None => None,
+        };
+        let home = match named {
+            Some(home) => home,
+            None => Self::only_home(&bucket, id).await?,
+        };
+        let layout = Layout::of(&home);
+        let missing = || Failure::Mismatch(format!("the object {} is missing", layout.owner()));
+        let (owner, version) = read_owner(&bucket, &home).await?.ok_or_else(missing)?;
+        let archive = Archive { bucket, layout, generation: owner.generation, is_fenced: true };
+        Ok(Self { archive, owner, version })
+    }
+
+    async fn only_home(bucket: &Bucket, unknown_id: Option<&str>) -> Result<String, Failure> {
+        let homes = Vec::from_iter(homes(bucket).await?);
+        let list = homes.join(", ");
+        Err(Failure::Mismatch(match (&homes[..], unknown_id) {
+            ([home], None) => return Ok(home.clone()),
+            ([], _) => format!("the store has no Weir cluster; check {STORE_URL}"),
+            (_, None) => {
+                format!("the store has several clusters; pass --source-cluster with one of {list}")
+            }
+            (_, Some(id)) => {
+                format!("the store has no cluster {id}; pass --source-cluster with one of {list}")
+            }
+        }))
+    }
+
+    pub(super) async fn snapshot<T: DeserializeOwned>(
+        &self,
+        key: &str,
+    ) -> Result<Snapshot<T>, Failure> {
+        let Some((bytes, _)) = self.archive.bucket.get(key).await? else {
+            return Ok(Snapshot::Missing);
+        };
+        let read = format::decode(&bytes)
+            .and_then(|(header, content)| Ok(Snapshot::Intact(header, format::entries(content)?)));
+        Ok(read.unwrap_or_else(Snapshot::Unreadable))
+    }
+
+    /// The topics that have a prefix.
+    pub(super) async fn topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
+        let Archive { bucket, layout, .. } = &self.archive;
+        let names = bucket.list_directories(&layout.prefix()).await?;
+        Ok(names.iter().filter_map(|name| TopicId::parse(name)).collect())
+    }
+
+    /// The topics that have a marker of their deletion.
+    pub(super) async fn deleted_topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
+        let Archive { bucket, layout, .. } = &self.archive;
+        let markers = bucket.list(&layout.deleted_prefix()).await?;
+        Ok(markers.iter().filter_map(|one| Some(layout.parse_deleted(&one.key)?.0)).collect())
+    }
+
+    /// The partitions of a topic that have a prefix.
+    pub(super) async fn partitions(
+        &self,
+        topic_id: TopicId,
+    ) -> Result<Vec<TopicPartition>, Failure> {
+        let Archive { bucket, layout, .. } = &self.archive;
+        let names = bucket.list_directories(&layout.topic_prefix(topic_id)).await?;
+        let indexes = names.iter().filter_map(|name| name.parse().ok());
+        let indexes: BTreeSet<i32> =
+            indexes.filter(|index| (0..PARTITIONS_PER_TOPIC_MAX).contains(index)).collect();
+        let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        Ok(indexes.into_iter().map(id).collect())
+    }
+
+    /// Reads a head. Returns `None` if the head is lost, which means that objects exist without it.
+    pub(super) async fn head(&self, id: TopicPartition) -> Result<Option<StoredHead>, Failure> {
+        let Archive { bucket, layout, .. } = &self.archive;
+        let stored = self.archive.head(id).await?;
+        if stored.version.is_some() {
+            return Ok(Some(stored));
+        }
+        let listed = bucket.list(&layout.partition_prefix(id)).await?;
+        let mut keys = listed.iter().filter_map(|object| layout.parse(&object.key));
+        if !keys.any(|(_, key)| matches!(key, PartitionKey::Object(_))) {
+            return Ok(Some(stored));
+        }
+        // A leader may have created the head and its first object meanwhile.
+        Ok(Some(self.archive.head(id).await?).filter(|stored| stored.version.is_some()))
+    }
+}
+
+/// Runs `work` for each item, `concurrency` at a time, until the first error. The results have the
+/// order of the items.
+pub(super) async fn for_each<I, T>(
+    items: impl IntoIterator<Item = I>,
+    concurrency: usize,
+    work: impl AsyncFn(I) -> Result<T, Failure>,
+) -> Result<Vec<T>, Failure> {
+    let queue = RefCell::new(items.into_iter().enumerate());
+    let (results, failure) = (RefCell::new(Vec::new()), RefCell::new(None));
+    let next = || queue.borrow_mut().next().filter(|_| failure.borrow().is_none());
+    let worker = || async {
+        while let Some((index, item)) = next() {
+            match work(item).await {
+                Ok(result) => results.borrow_mut().push((index, result)),
+                Err(error) => _ = failure.borrow_mut().get_or_insert(error),
+            }
+        }
+    };
+    runtime::all((0..concurrency).map(|_| worker()).collect()).await;
+    let mut results = results.into_inner();
+    results.sort_by_key(|(index, _)| *index);
+    match failure.into_inner() {
+        Some(failure) => Err(failure),
+        None => Ok(results.into_iter().map(|(_, result)| result).collect()),
+    }
+}

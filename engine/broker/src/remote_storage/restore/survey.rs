@@ -1,0 +1,216 @@
+//! Reads everything that a restore depends on, so that it can refuse before it has fenced anything.
+
+use crate::partitions::remote_log;
+use crate::remote_storage::restore::source::{Snapshot, Source, for_each};
+use metadata::topic_settings::{OFFSETS_TOPIC, is_internal};
+use model::limits::PARTITIONS_PER_TOPIC_MAX;
+use model::{Offset, Topic, TopicId, TopicName, TopicPartition};
+use object_store::ErrorKind;
+use partition::Producers;
+use remote_storage::Head;
+use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry, OffsetsEntry, Unreadable};
+use remote_storage::snapshot_slot::{metadata_key, offsets_key};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The number of requests that a restore has in progress.
+pub(super) const CONCURRENCY: usize = 16;
+
+/// What the bucket has of one partition.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Extent {
+    pub(super) start: Offset,
+    /// The end of the records in the bucket.
+    pub(super) end: Offset,
+    pub(super) open_transactions: usize,
+    pub(super) has_objects: bool,
+    pub(super) is_closed: bool,
+    /// The highest leader epoch of its writer and its records.
+    pub(super) leader_epoch: i32,
+    /// The producer ids in its last object.
+    pub(super) producer_ids: Vec<i64>,
+    /// The key of its last object, if the producer state in it is unreadable.
+    pub(super) unreadable: Option<String>,
+}
+
+/// A topic of the metadata snapshot that is to be restored.
+pub(super) struct SurveyedTopic {
+    pub(super) topic: Topic,
+    pub(super) is_tiered: bool,
+}
+
+/// The state of the source cluster in the bucket.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The entries of the metadata snapshot, except `cluster`.
+    pub(super) entries: Vec<MetadataEntry>,
+    pub(super) cluster: ClusterEntry,
+    pub(super) taken_ms: i64,
+    pub(super) topics: Vec<SurveyedTopic>,
+    /// The partitions of `topics` that have a prefix.
+    pub(super) extents: BTreeMap<TopicPartition, Extent>,
+    pub(super) offsets_topic: Option<Topic>,
+    /// The snapshot of each of its partitions.
+    pub(super) offsets: Vec<(TopicPartition, Snapshot<OffsetsEntry>)>,
+    /// The names of the topics that were deleted after the snapshot.
+    pub(super) deleted: Vec<String>,
+    /// The prefixes with records that the snapshot does not name.
+    pub(super) unknown_prefixes: Vec<String>,
+}
+
+impl Extent {
+    /// Summarizes a head, and returns the producer state at its end. Without readable state, the
+    /// partition starts with none: its transactions were all decided, and the footers list the aborted.
+    pub(super) async fn read(
+        archive: &Archive,
+        id: TopicPartition,
+        head: &Head,
+    ) -> Result<(Self, Producers), Failure> {
+        let (mut producers, mut unreadable) = (Producers::default(), None);
+        if let Some(last) = head.entries.last() {
+            let key = archive.layout.object(id, last.name);
+            match archive.producers(id, last).await {
+                Ok(read) => producers = read,
+                Err(Failure::Store(error)) if error.kind != ErrorKind::NotFound => {
+                    // The store also fails a range that a truncated object does not have.
+                    let listed = archive.bucket.list(&archive.layout.partition_prefix(id)).await?;
+                    if !listed.iter().any(|one| one.key == key && one.bytes < last.object_bytes()) {
+                        return Err(error.into());
+                    }
+                    unreadable = Some(key);
+                }
+                Err(_) => unreadable = Some(key),
+            }
+        }
+        let extent = Self {
+            start: head.start,
+            end: head.end,
+            open_transactions: remote_log::open_transactions(&producers, head.end).len(),
+            has_objects: !head.entries.is_empty(),
+            is_closed: head.is_closed,
+            leader_epoch: head.last_epoch().map_or(0, |epoch| epoch.0).max(head.writer.epoch.0),
+            producer_ids: producers.iter().map(|one| one.producer.id.0).collect(),
+            unreadable,
+        };
+        Ok((extent, producers))
+    }
+
+    /// The log end offset, after one abort marker for each open transaction.
+    pub(super) fn log_end(&self) -> Offset {
+        Offset(self.end.0.saturating_add(self.open_transactions as i64))
+    }
+}
+
+impl Survey {
+    /// Reads the snapshots and the heads. The topics named in `skipped` are left out.
+    pub(super) async fn take(source: &Source, skipped: &[String]) -> Result<Self, Failure> {
+        let (mut survey, named) = Self::of_metadata(source, skipped).await?;
+        let (prefixes, mut deleted) = (source.topics().await?, source.deleted_topics().await?);
+        let stored = survey.topics.iter().map(|one| &one.topic);
+        let stored = stored.filter(|one| prefixes.contains(&one.id) && !deleted.contains(&one.id));
+        let listed = for_each(stored, CONCURRENCY, async |topic: &Topic| {
+            let ids = source.partitions(topic.id).await?;
+            Ok(Vec::from_iter(ids.into_iter().map(|id| (id, topic.name.clone()))))
+        });
+        let partitions = listed.await?.into_iter().flatten();
+        let read = async |(id, name): (TopicPartition, TopicName)| {
+            Ok((id, read_partition(source, id, &name).await?))
+        };
+        survey.extents.extend(for_each(partitions, CONCURRENCY, read).await?);
+        let closed = survey.extents.iter().filter(|(_, extent)| extent.is_closed);
+        deleted.extend(closed.map(|(id, _)| id.topic_id));
+        let gone = survey.topics.extract_if(.., |one| deleted.contains(&one.topic.id));
+        survey.deleted = gone.map(|one| one.topic.name.to_string()).collect();
+        survey.extents.retain(|id, _| !deleted.contains(&id.topic_id));
+        for id in prefixes.iter().filter(|id| !named.contains(id) && !deleted.contains(id)) {
+            let prefix = source.archive.layout.topic_prefix(*id);
+            let listed = source.archive.bucket.list(&prefix).await?;
+            if listed.iter().any(|object| object.key.ends_with(".data")) {
+                survey.unknown_prefixes.push(prefix);
+            }
+        }
+        let ids = Vec::from_iter(survey.offsets_topic.iter().flat_map(Topic::ids));
+        let read = async |id: TopicPartition| {
+            let key = offsets_key(&source.archive.layout, id);
+            match source.snapshot(&key).await? {
+                Snapshot::Unreadable(newer @ Unreadable::Newer(_)) => {
+                    Err(Failure::Mismatch(format!("{key}: {newer}")))
+                }
+                snapshot => Ok((id, snapshot)),
+            }
+        };
+        survey.offsets = for_each(ids, CONCURRENCY, read).await?;
+        Ok(survey)
+    }
+
+    /// Reads the metadata snapshot, and also returns the ids of all its topics.
+    async fn of_metadata(
+        source: &Source,
+        skipped: &[String],
+    ) -> Result<(Self, BTreeSet<TopicId>), Failure> {
+        let key = metadata_key(&source.archive.layout);
+        let unusable = |why: &str| {
+            let remedy = "a restore needs it, so recover an earlier version of the object";
+            Failure::Mismatch(format!("{key}: the snapshot is {why}; {remedy}"))
+        };
+        let (header, entries) = match source.snapshot::<MetadataEntry>(&key).await? {
+            Snapshot::Intact(header, entries) => (header, entries),
+            Snapshot::Missing => return Err(unusable("missing")),
+            Snapshot::Unreadable(Unreadable::Corrupt) => return Err(unusable("corrupt")),
+            Snapshot::Unreadable(newer) => {
+                return Err(Failure::Mismatch(format!("{key}: {newer}")));
+            }
+        };
+        let mut survey = Self { taken_ms: header.taken_ms, ..Self::default() };
+        let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
+        for entry in entries {
+            if let MetadataEntry::Topic(one) = &entry {
+                let topic = one.topic().filter(|topic| {
+                    (1..=PARTITIONS_PER_TOPIC_MAX).contains(&topic.partitions)
+                        && ids.insert(topic.id)
+                        && names.insert(one.name.clone())
+                });
+                let topic = topic.ok_or_else(|| unusable("corrupt"))?;
+                let is_wanted = !skipped.contains(&one.name);
+                if is_wanted && one.name == OFFSETS_TOPIC {
+                    survey.offsets_topic = Some(topic);
+                } else if is_wanted && !is_internal(&one.name) {
+                    survey.topics.push(SurveyedTopic { topic, is_tiered: one.is_tiered });
+                }
+            }
+            match entry {
+                MetadataEntry::Cluster(cluster) => survey.cluster = cluster,
+                other => survey.entries.push(other),
+            }
+        }
+        match skipped.iter().find(|name| !names.contains(*name)) {
+            Some(name) => Err(Failure::Mismatch(format!(
+                "--skip-topic {name}: the snapshot has no such topic; remove the flag"
+            ))),
+            None => Ok((survey, ids)),
+        }
+    }
+}
+
+async fn read_partition(
+    source: &Source,
+    id: TopicPartition,
+    topic: &TopicName,
+) -> Result<Extent, Failure> {
+    // An empty head in its place would make the objects garbage.
+    let unusable = |why: &str| {
+        Failure::Mismatch(format!(
+            "{}: the head of partition {topic}-{} is {why}; recover an earlier version of the \
+             object, or restore without the topic by --skip-topic {topic}",
+            source.archive.layout.head(id),
+            id.partition
+        ))
+    };
+    match source.head(id).await {
+        Ok(Some(stored)) => Ok(Extent::read(&source.archive, id, &stored.head).await?.0),
+        Ok(None) => Err(unusable("missing")),
+        Err(Failure::Corrupt(_)) => Err(unusable("corrupt")),
+        Err(failure) => Err(failure),
+    }
+}

@@ -1,0 +1,152 @@
+//! Copies the cluster metadata and the committed offsets of a running broker into snapshot content.
+
+use crate::coordinators::groups::GroupLog;
+use crate::shard::producer_ids::first_of;
+use crate::shard::shard::Shard;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use coordinator::GroupCoordinator;
+use metadata::alterations::{RESOURCE_BROKER, setting_of};
+use metadata::effective_config::SettingValues;
+use metadata::image::MetadataImage;
+use metadata::topic_settings::TOPIC_SETTINGS;
+use model::{LeaderEpoch, TopicPartition};
+use remote_storage::snapshot_format::{
+    ClusterEntry, CommittedOffset, MetadataEntry, OffsetsEntry, Stamp, TopicEntry, put_entry,
+};
+use runtime::Slice;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use wire::messages::{ListGroupsRequest, OffsetFetchPartitionResponse};
+use wire::metadata_records::MetadataRecord;
+
+/// The content of a snapshot, and how recent it is. The uploader adds the generation to the stamp.
+pub(super) struct Captured {
+    pub(super) stamp: Stamp,
+    pub(super) content: Vec<u8>,
+}
+
+/// Copies the metadata that shard 0 sees.
+pub(super) async fn metadata(shard: &Shard) -> Captured {
+    let (node, image) = (&shard.node, shard.image());
+    let (epoch, offset) = match node.is_member() {
+        true => (node.cluster.metadata_epoch.load(Ordering::Relaxed), image.features.1),
+        false => (node.epoch.0, 0),
+    };
+    let stamp = Stamp { generation: 0, is_cluster: node.is_member(), epoch, offset };
+    let (mut content, mut slice, mut leader_epoch) = (Vec::new(), Slice::begin(), 0);
+    for topic in image.by_name.values() {
+        // The epochs of `__transaction_state` can be coordinator epochs, which are far higher.
+        if !topic.is_internal() {
+            let epochs = topic.partitions.iter().map(|placed| placed.leader_epoch.0);
+            leader_epoch = epochs.fold(leader_epoch, i32::max);
+        }
+        let entry = TopicEntry {
+            id: topic.id.to_string(),
+            name: topic.name.to_string(),
+            partitions: topic.count(),
+            is_tiered: topic.tiering.is_enabled,
+            settings: topic.settings.clone(),
+        };
+        put_entry(&mut content, &MetadataEntry::Topic(entry));
+        slice.rest().await;
+    }
+    for (id, settings) in image.groups.iter().filter(|(_, settings)| !settings.is_empty()) {
+        let (id, settings) = (id.clone(), settings.clone());
+        put_entry(&mut content, &MetadataEntry::Group { id, settings });
+        slice.rest().await;
+    }
+    let mut omitted_users = BTreeSet::new();
+    for record in image.secured.records() {
+        match record {
+            MetadataRecord::UserScramCredentialRecord(user)
+                if !node.config.remote.snapshots_credentials =>
+            {
+                omitted_users.insert(user.name);
+            }
+            _ => put_entry(&mut content, &MetadataEntry::Record(STANDARD.encode(record.encode()))),
+        }
+        slice.rest().await;
+    }
+    let cluster = ClusterEntry {
+        leader_epoch,
+        producer_id_mark: producer_id_mark(shard),
+        dynamic_defaults: dynamic_defaults(&image, node.is_member()),
+        static_defaults: static_defaults(&node.config.set),
+        omitted_users: omitted_users.into_iter().collect(),
+    };
+    put_entry(&mut content, &MetadataEntry::Cluster(cluster));
+    Captured { stamp, content }
+}
+
+/// The mark is rounded up to the ids of one start of a standalone broker, so it rarely changes.
+fn producer_id_mark(shard: &Shard) -> i64 {
+    let ids_per_start = first_of(LeaderEpoch(1));
+    let issued = match shard.node.is_member() {
+        true => shard.producer_ids.end_of_blocks(),
+        false => first_of(shard.node.epoch),
+    };
+    (issued / ids_per_start + 1).saturating_mul(ids_per_start)
+}
+
+/// Omits the settings that Weir does not apply, because Kafka's controllers also store passwords.
+fn dynamic_defaults(image: &MetadataImage, is_member: bool) -> SettingValues {
+    let mut defaults = image.on_all_brokers.clone();
+    if !is_member {
+        // The settings of the only broker are those of its cluster.
+        defaults.extend(image.dynamic.iter().map(|(name, set)| (name.clone(), set.value.clone())));
+    }
+    defaults.retain(|name, _| setting_of(RESOURCE_BROKER, name).is_ok());
+    defaults
+}
+
+fn static_defaults(configured: &SettingValues) -> SettingValues {
+    let names = TOPIC_SETTINGS.iter().filter_map(|setting| setting.from_broker);
+    names.filter_map(|name| Some((name.to_owned(), configured.get(name)?.clone()))).collect()
+}
+
+/// Copies the offsets of a partition of `__consumer_offsets`, on the shard that owns it. Returns
+/// `None` unless this broker leads the partition, has loaded it, and has committed all it copied.
+pub(super) async fn offsets(shard: Rc<Shard>, id: TopicPartition) -> Option<Captured> {
+    let log = shard.follower::<GroupLog>(id)?;
+    log.until_loaded(&shard).await.ok()?;
+    let (failures, stamp) = {
+        let leader = log.hosted().leader.borrow();
+        let (epoch, offset) = (leader.epoch().0, leader.log_end().0);
+        let stamp = Stamp { generation: 0, is_cluster: shard.node.is_member(), epoch, offset };
+        (log.hosted().failures(), stamp)
+    };
+    let (mut content, mut slice) = (Vec::new(), Slice::begin());
+    for listed in log.peek(|groups| groups.list(&ListGroupsRequest::default())) {
+        if listed.group_type == "share" {
+            put_entry(&mut content, &OffsetsEntry::ShareGroup(listed.group_id));
+        } else {
+            log.peek(|groups| put_group(&mut content, groups, &listed.group_id, &shard.image()));
+        }
+        slice.rest().await;
+    }
+    // The coordinator's state includes commits that are not durable yet. An empty step waits for them.
+    log.run(&shard, |_, _, _| ()).await.ok()?;
+    (log.hosted().failures() == failures).then_some(Captured { stamp, content })
+}
+
+fn put_group(content: &mut Vec<u8>, groups: &GroupCoordinator, id: &str, image: &MetadataImage) {
+    let committed = |one: OffsetFetchPartitionResponse| {
+        Some(CommittedOffset {
+            partition: one.partition_index,
+            offset: one.committed_offset?,
+            leader_epoch: one.committed_leader_epoch.map(|epoch| epoch.0),
+            metadata: one.metadata.unwrap_or_default(),
+        })
+    };
+    for offsets in groups.fetch(id, None, false) {
+        let Some(topic) = image.topic(&offsets.name) else { continue };
+        let entry = OffsetsEntry::Committed {
+            group: id.to_owned(),
+            topic_id: topic.id.to_string(),
+            partitions: offsets.partitions.into_iter().filter_map(committed).collect(),
+        };
+        put_entry(content, &entry);
+    }
+}

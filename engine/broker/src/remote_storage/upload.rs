@@ -1,0 +1,232 @@
+//! Cuts objects from the leader's log and uploads them.
+//!
+//! Objects are cut by offset, because replicas roll their segments at different offsets. They hold only
+//! records that are durable here and whose transactions are decided.
+
+use crate::partitions::remote_log::Stall;
+use crate::remote_storage::agreement::header_crc;
+use crate::remote_storage::leader::Leadership;
+use config::logging::{event, log_at};
+use metadata::effective_config::TieringRules;
+use model::{LeaderEpoch, Offset};
+use partition::Producers;
+use remote_storage::builder::{NewObject, ObjectBuilder};
+use remote_storage::failure::Failure;
+use remote_storage::{Chunk, Head};
+use runtime::{Slice, clock};
+
+const READ_BYTES: usize = 1024 * 1024;
+/// One swap commits at most this many objects.
+const OBJECTS_PER_SWAP: usize = 4;
+
+/// The offsets that the next objects may and must cover.
+struct Due {
+    /// Full objects may be cut below this offset.
+    limit: Offset,
+    /// Records below this offset are uploaded even if they do not fill an object.
+    forced: Offset,
+}
+
+/// An object with the facts about it that the head records.
+struct Cut {
+    object: NewObject,
+    epochs: Vec<(LeaderEpoch, Offset)>,
+    last_header_crc: u32,
+}
+
+/// The offset at which the next object begins.
+fn next_base(leader: &Leadership<'_>) -> Offset {
+    let (head, start) = (leader.head(), leader.hosted.log_start());
+    if head.entries.is_empty() { start } else { head.end.max(start) }
+}
+
+/// Finds what is due at the end of a log that is committed up to `end`.
+async fn due(
+    leader: &Leadership<'_>,
+    rules: &TieringRules,
+    from: Offset,
+    end: Offset,
+) -> Result<Due, Failure> {
+    let (log, now_ms) = (&leader.hosted.log, clock::unix_ms());
+    let limit = match rules.copy_lag {
+        Some(lag) => log.retained(lag, now_ms, end).await?.unwrap_or(from),
+        None => end,
+    };
+    let interval = leader.shard.node.config.remote.upload_interval;
+    let is_late = leader.state.pending_since.is_some_and(|since| clock::now() >= since + interval);
+    let expired = log.retained(rules.local_retention, now_ms, log.log_end()).await?;
+    let closed = expired.unwrap_or(from).max(log.active_segment_base());
+    Ok(Due { limit, forced: if is_late { limit } else { closed.min(limit) } })
+}
+
+impl Due {
+    /// The offset below which the object that begins at `from` may end, if one is due.
+    async fn below(
+        &self,
+        leader: &Leadership<'_>,
+        from: Offset,
+    ) -> Result<Option<Offset>, Failure> {
+        if self.limit <= from {
+            return Ok(None);
+        }
+        let log = &leader.hosted.log;
+        let bytes = log.bytes_from(from).await?.saturating_sub(log.bytes_from(self.limit).await?);
+        let is_full = bytes >= leader.shard.node.config.remote.object_bytes as u64;
+        Ok(Some(if is_full { self.limit } else { self.forced }).filter(|below| *below > from))
+    }
+}
+
+/// Updates the figures of the upload lag. It needs no request, so it also works during an outage.
+pub(super) async fn report_lag(hosted: &crate::partitions::hosted_partition::HostedPartition) {
+    let from = hosted.tier.head().map_or(Offset::ZERO, |head| head.end).max(hosted.log.log_start());
+    let bytes = hosted.log.bytes_from(from).await.unwrap_or(0);
+    let is_due = hosted.log.active_segment_base() > from;
+    hosted.tier.report(|status| {
+        status.lag_bytes = bytes;
+        if is_due && status.stall.is_some() {
+            status.due_since.get_or_insert_with(clock::now);
+        }
+    });
+}
+
+/// Uploads the objects that are due, up to one swap. Returns whether it has uploaded any.
+pub(super) async fn upload_due(
+    leader: &mut Leadership<'_>,
+    rules: &TieringRules,
+) -> Result<bool, Failure> {
+    let (hosted, from) = (leader.hosted, next_base(leader));
+    let (committed, stable) = (hosted.visible_end(false), hosted.last_stable_offset());
+    let decided = hosted.producers.borrow().sure_end(from, stable).unwrap_or(from);
+    match committed > from {
+        true => _ = leader.state.pending_since.get_or_insert_with(clock::now),
+        false => leader.state.pending_since = None,
+    }
+    let plan = due(leader, rules, from, decided).await?;
+    let is_due = plan.below(leader, from).await?.is_some();
+    let is_blocked = !is_due
+        && decided < committed
+        && due(leader, rules, from, committed).await?.below(leader, from).await?.is_some();
+    hosted.tier.report(|status| {
+        status.due_since =
+            (is_due || is_blocked).then(|| status.due_since.unwrap_or_else(clock::now));
+        status.stall = is_blocked.then_some(Stall::Transaction).or(status.stall.filter(|_| is_due));
+    });
+    if !is_due {
+        return Ok(false);
+    }
+    // The high watermark includes records with acks=1, whose offsets a power failure would free again.
+    hosted.sync_soon(plan.limit);
+    hosted.until_durable(plan.limit, hosted.failures()).await.map_err(|_| Failure::Ended)?;
+    leader.claim().await?;
+    let (mut head, start) = (Head::clone(&leader.head()), hosted.log_start());
+    if head.entries.is_empty() || head.end < start {
+        if !hosted.all_begin_at(start) {
+            return Ok(false);
+        }
+        head.start_at(start);
+    }
+    upload(leader, head, &plan).await
+}
+
+async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Result<bool, Failure> {
+    let from = head.end;
+    for _ in 0..OBJECTS_PER_SWAP {
+        let Some(below) = plan.below(leader, head.end).await? else { break };
+        let _permit = leader.permit().await?;
+        let Some(cut) = cut(leader, &head, below).await? else { break };
+        let entry = leader.put_object(cut.object).await?;
+        head.append(entry, &cut.epochs, cut.last_header_crc);
+    }
+    let end = head.end;
+    if end == from {
+        return Ok(false);
+    }
+    leader.commit(head).await?;
+    leader.state.pending_since = None;
+    leader.hosted.tier.report(|status| (status.due_since, status.stall) = (None, None));
+    log_at!(
+        Debug,
+        "Uploaded records.",
+        partition = leader.hosted.name,
+        offset = from,
+        end_offset = end
+    );
+    Ok(true)
+}
+
+/// The producer state at the head's end. The live state is ahead of it.
+async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Producers, Failure> {
+    if let Some((producers, _)) = leader.state.producers.take().filter(|(_, at)| *at == head.end) {
+        return Ok(producers);
+    }
+    let Some(last) = head.entries.last() else { return Ok(Producers::default()) };
+    match leader.archive.producers(leader.hosted.id, last).await {
+        Err(failure @ Failure::Corrupt(_)) => {
+            leader.shard.node.remote.count(&failure);
+            leader.hosted.complain(&event!(
+                "New replicas will not know the producers that wrote only before this offset.",
+                offset = head.end,
+                error = failure
+            ));
+            Ok(Producers::default())
+        }
+        other => other,
+    }
+}
+
+/// Builds the object that follows the head, from batches that end at or before `below`.
+async fn cut(
+    leader: &mut Leadership<'_>,
+    head: &Head,
+    below: Offset,
+) -> Result<Option<Cut>, Failure> {
+    let (hosted, config) = (leader.hosted, &leader.shard.node.config);
+    let (log, object_bytes) = (&hosted.log, config.remote.object_bytes);
+    let mut producers = producers_at_end(leader, head).await?;
+    let mut builder =
+        ObjectBuilder::new(head.end, object_bytes, leader.shard.node.remote.buffers());
+    let (mut epochs, mut last_header_crc) = (Vec::<(LeaderEpoch, Offset)>::new(), 0);
+    let (mut pieces, mut slice) = (Vec::new(), Slice::begin());
+    while builder.end() < below && builder.bytes() < object_bytes {
+        let from = builder.end();
+        leader.check()?;
+        log.read_disk(from, READ_BYTES, below, &mut pieces).await?;
+        let written_ms = log.last_write_at(from).min(clock::unix_ms());
+        let joined = (pieces.len() > 1)
+            .then(|| pieces.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat());
+        let bytes =
+            joined.as_deref().or(pieces.first().map(|piece| &piece[..])).unwrap_or_default();
+        for batch in Chunk::batches(bytes) {
+            if builder.bytes() >= object_bytes
+                || !(builder.end()..below).contains(&batch.last_offset())
+            {
+                break;
+            }
+            if epochs.last().is_none_or(|(epoch, _)| *epoch < batch.leader_epoch()) {
+                epochs.push((batch.leader_epoch(), builder.end()));
+            }
+            producers.on_batch(batch, batch.base_offset(), written_ms);
+            builder.push(batch);
+            producers.on_written(builder.end());
+            last_header_crc = header_crc(batch);
+        }
+        pieces.clear();
+        slice.rest().await;
+        if builder.end() == from {
+            break;
+        }
+    }
+    let end = builder.end();
+    // A deletion may have removed the aborted transactions of these offsets meanwhile.
+    if end == head.end || log.log_start() > head.end {
+        return Ok(None);
+    }
+    producers.on_high_watermark(end);
+    producers.on_log_start(end);
+    producers.expire(clock::unix_ms().saturating_sub(config.producer_id_expiration_ms));
+    let aborted = hosted.producers.borrow().aborted(head.end, end).collect();
+    let written_ms = log.last_write_at(end.plus(-1)).min(clock::unix_ms());
+    let object = builder.finish(leader.writer(), &producers, aborted, written_ms);
+    leader.state.producers = Some((producers, end));
+    Ok(Some(Cut { object, epochs, last_header_crc }))
+}

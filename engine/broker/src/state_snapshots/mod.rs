@@ -1,9 +1,0 @@
-//! Snapshots of the cluster metadata and the committed offsets in the bucket, for a restore.
-//!
-//! In: the metadata image and the group coordinators. Out: the objects below `state/`. Never: a
-//! change to the running cluster, or a write over a more recent snapshot.
-
-mod capture;
-pub(crate) mod format;
-pub(crate) mod slot;
-pub(crate) mod upload;

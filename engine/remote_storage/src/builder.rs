@@ -1,0 +1,137 @@
+//! Assembles a data object from batches.
+
+use crate::{Chunk, Entry, Footer, ObjectName, Writer};
+use model::{Offset, RecordBatch, crc32c};
+use partition::{Aborted, Producers};
+use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::random;
+use runtime::spare_chunks::SpareChunks;
+use std::sync::Arc;
+
+/// A chunk exceeds this size only if its one batch does. It is the default size of a partition's fetch.
+const CHUNK_BYTES_MAX: usize = 1024 * 1024;
+
+/// The last chunk, which may still grow.
+struct OpenChunk {
+    bytes: usize,
+    crc: crc32c::Digest,
+    max_timestamp: i64,
+}
+
+/// An object under construction.
+pub struct ObjectBuilder {
+    base: Offset,
+    end: Offset,
+    chunk_bytes_max: usize,
+    open: Option<OpenChunk>,
+    buffers: Arc<SpareChunks>,
+    /// The end of the body. Buffers are filled completely, regardless of the bounds of chunks.
+    buffer: Option<ChunkWriter>,
+    body: Vec<SharedBytes>,
+    chunks: Vec<Chunk>,
+    bytes: usize,
+}
+
+/// An object that is ready for its PUT.
+pub struct NewObject {
+    /// The entry that the head gets once the object is stored.
+    pub entry: Entry,
+    /// The bytes of the object, in order.
+    pub body: Vec<SharedBytes>,
+}
+
+impl ObjectBuilder {
+    /// Starts an object at an offset. `object_bytes` is the size at which the caller will finish it.
+    pub fn new(base: Offset, object_bytes: usize, buffers: Arc<SpareChunks>) -> Self {
+        let chunk_bytes_max = (object_bytes / 4).min(CHUNK_BYTES_MAX);
+        let (body, chunks) = (Vec::new(), Vec::new());
+        Self {
+            base,
+            end: base,
+            chunk_bytes_max,
+            open: None,
+            buffers,
+            buffer: None,
+            body,
+            chunks,
+            bytes: 0,
+        }
+    }
+
+    /// The offset after its last batch.
+    pub fn end(&self) -> Offset {
+        self.end
+    }
+
+    /// The size of its batches.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Copies a batch, whose last offset must be at or after `end`.
+    pub fn push(&mut self, batch: RecordBatch<'_>) {
+        let mut bytes = batch.bytes();
+        if self.open.as_ref().is_some_and(|open| open.bytes + bytes.len() > self.chunk_bytes_max) {
+            self.close_chunk();
+        }
+        let empty = || OpenChunk { bytes: 0, crc: crc32c::Digest::default(), max_timestamp: -1 };
+        let open = self.open.get_or_insert_with(empty);
+        open.bytes += bytes.len();
+        open.crc.update(bytes);
+        open.max_timestamp = batch.max_timestamp().max(open.max_timestamp);
+        (self.end, self.bytes) = (batch.last_offset().plus(1), self.bytes + bytes.len());
+        while !bytes.is_empty() {
+            let capacity = self.chunk_bytes_max.max(1);
+            let buffer = self.buffer.get_or_insert_with(|| self.buffers.take(capacity));
+            bytes = &bytes[buffer.append(bytes)..];
+            if buffer.remaining() == 0 {
+                self.close_buffer();
+            }
+        }
+    }
+
+    fn close_chunk(&mut self) {
+        let Some(open) = self.open.take() else { return };
+        self.chunks.push(Chunk {
+            base: self.chunks.last().map_or(self.base, |last| last.end),
+            end: self.end,
+            position: (self.bytes - open.bytes) as u64,
+            bytes: open.bytes as u32,
+            crc: open.crc.finish(),
+            max_timestamp: open.max_timestamp,
+        });
+    }
+
+    fn close_buffer(&mut self) {
+        self.body.extend(self.buffer.take().map(|buffer| buffer.share(0..buffer.filled())));
+    }
+
+    /// Adds the producer state as of `end` and the footer, under a new name. `aborted` must have every
+    /// aborted transaction that overlaps the object.
+    pub fn finish(
+        mut self,
+        writer: Writer,
+        producers: &Producers,
+        aborted: Vec<Aborted>,
+        written_ms: i64,
+    ) -> NewObject {
+        self.close_chunk();
+        self.close_buffer();
+        let Writer { generation, epoch, .. } = writer;
+        let name = ObjectName { generation, epoch, base: self.base, random: random::seed() };
+        let max_timestamp = self.chunks.iter().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1);
+        let snapshot = producers.encode(self.end);
+        let footer = Footer { chunks: self.chunks, aborted }.encode(name);
+        let entry = Entry {
+            name,
+            end: self.end,
+            data_bytes: self.bytes as u64,
+            snapshot_bytes: snapshot.len() as u32,
+            footer_bytes: footer.len() as u32,
+            max_timestamp,
+            written_ms,
+        };
+        self.body.push(SharedBytes::copy_of(&[snapshot, footer].concat()));
+        NewObject { entry, body: self.body }
+    }
+}

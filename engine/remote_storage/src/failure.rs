@@ -1,0 +1,65 @@
+//! The reasons why an operation of tiered storage fails.
+
+use crate::Fenced;
+use object_store::StoreError;
+use std::fmt;
+use storage::StorageError;
+
+/// A failed operation. None of these loses data: the operation is retried, or it stays stopped.
+#[derive(Clone, Debug)]
+pub enum Failure {
+    /// The broker has no object store.
+    NoStore,
+    /// A request to the store failed.
+    Store(StoreError),
+    /// The object with this key is corrupt.
+    Corrupt(String),
+    /// Another writer has taken over.
+    Fenced(Fenced),
+    /// The bucket and the local log do not continue each other.
+    Mismatch(String),
+    /// The local log failed.
+    Local(String),
+    /// The partition has closed or changed its role.
+    Ended,
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl From<StorageError> for Failure {
+    fn from(error: StorageError) -> Self {
+        Self::Local(error.to_string())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoStore => out.write_str(
+                "the records are in an object store, but weir.remote.storage.url is not set",
+            ),
+            Self::Store(error) => error.fmt(out),
+            Self::Corrupt(key) => write!(
+                out,
+                "the object {key} is corrupt or has a newer format; run `weir remote check`"
+            ),
+            Self::Fenced(Fenced::Restored) => out.write_str(
+                "another cluster has been restored from this bucket, so this one is fenced; stop it",
+            ),
+            Self::Fenced(Fenced::Deposed) => {
+                out.write_str("a leader with a higher epoch has written to the bucket")
+            }
+            Self::Fenced(Fenced::Cloned) => out.write_str(
+                "another process writes to the bucket in the same leader epoch; check for a broker \
+                 with a cloned log directory",
+            ),
+            Self::Fenced(Fenced::Deleted) => out.write_str("the bucket marks the topic as deleted"),
+            Self::Mismatch(why) | Self::Local(why) => out.write_str(why),
+            Self::Ended => out.write_str("the partition has closed or changed its leader"),
+        }
+    }
+}

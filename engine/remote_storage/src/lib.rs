@@ -1,0 +1,29 @@
+//! Tiered storage without a broker: the formats in the bucket, their rules, and verified access.
+//!
+//! In: bytes from the object store, and facts about a log. Out: keys, bytes, decisions, and verified
+//! heads, footers and chunks. Never: a local log, or an assertion on bytes from the store.
+//!
+//! Only `objects` and `snapshot_slot` send requests, and only they and `cache` read the clock.
+#![forbid(unsafe_code)]
+
+pub mod builder;
+pub mod cache;
+mod compaction;
+mod encoding;
+pub mod failure;
+mod head;
+mod layout;
+mod object;
+pub mod objects;
+mod owner;
+pub mod snapshot_format;
+pub mod snapshot_slot;
+#[cfg(test)]
+mod tests;
+
+pub use compaction::CompactionPolicy;
+pub use encoding::{Decoder, Encoder};
+pub use head::{Entry, Fenced, Head, Writer};
+pub use layout::{Layout, ObjectName, PartitionKey};
+pub use object::{Chunk, Footer};
+pub use owner::Owner;
