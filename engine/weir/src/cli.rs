@@ -1,6 +1,7 @@
 //! The command line of `weir`.
 
-use crate::{admin, doctor, output, recovery, remote, serve, tools};
+use crate::{doctor, recovery, remote, serve, tools};
+use admin::output;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 use clap_complete::Shell;
@@ -34,7 +35,7 @@ pub fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(serve::command())
         .subcommand(doctor::command())
-        .subcommand(crate::ui::command())
+        .subcommand(admin::ui::command())
         .subcommand(inspect_command())
         .subcommand(repair_command())
         .subcommands(recovery::commands())
@@ -184,7 +185,7 @@ fn run(args: Vec<OsString>) -> ExitCode {
         ("serve", args) => serve::run(args),
         ("doctor", args) => doctor::run(args),
         ("remote", args) => remote::run(args),
-        ("ui", args) => crate::ui::run(args),
+        ("ui", args) => admin::ui::run(args),
         _ => admin::run(&matches).unwrap_or(ExitCode::from(2)),
     }
 }

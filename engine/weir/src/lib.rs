@@ -1,19 +1,16 @@
-//! The `weir` program: its command line, the admin commands and the offline tools.
+//! The `weir` program: its command line, `serve`, `doctor` and the offline tools.
 //!
 //! In: arguments. Out: text and an exit code. Never: broker logic.
 #![forbid(unsafe_code)]
 
-mod admin;
 pub mod cli;
 mod doctor;
 pub mod man;
-mod output;
 mod readiness;
 mod recovery;
 mod remote;
 mod serve;
 mod tools;
-mod ui;
 
 /// The abbreviated commit that this program was built from, or `unknown`.
 pub const COMMIT: &str = env!("WEIR_COMMIT");

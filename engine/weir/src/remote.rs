@@ -1,9 +1,9 @@
 //! `weir remote restore` and `weir remote check`: their arguments, and the text of their reports.
 
-use crate::admin::units::{display_bytes, display_seconds};
-use crate::admin::view::{View, print_json};
 use crate::serve;
 use crate::tools::{complain, on_runtime, say};
+use admin::units::{display_bytes, display_seconds};
+use admin::view::{View, print_json};
 use broker::remote_storage::restore::{
     self, CheckOptions, CheckReport, Loss, RestoreOptions, RestoreReport, Severity,
 };
@@ -99,7 +99,7 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
 fn read_config(args: &ArgMatches) -> Result<Config, String> {
     let config = Config::read(&serve::sources_of(args)?)?;
     if let Some(unread) = serve::unread_environment(args) {
-        crate::admin::view::warn(&unread);
+        admin::view::warn(&unread);
     }
     match config.remote.store {
         Some(_) => Ok(config),
@@ -147,7 +147,7 @@ fn print_restore(report: &RestoreReport) {
         view.row(names.into_iter().chain(offsets).collect());
     }
     if !view.is_empty() {
-        crate::output::write(format!("\n{}", view.table()).as_bytes());
+        admin::output::write(format!("\n{}", view.table()).as_bytes());
     }
     print_losses("Different from the source:", &report.changed);
     print_losses("Not restored:", &report.not_restored);

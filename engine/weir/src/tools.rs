@@ -17,7 +17,7 @@ const DAMAGED: u8 = 3;
 /// Prints one line, with control characters escaped.
 macro_rules! say {
     ($($arg:tt)*) => {
-        $crate::output::write(format!("{}\n", model::text::printable(&format!($($arg)*))).as_bytes());
+        admin::output::write(format!("{}\n", model::text::printable(&format!($($arg)*))).as_bytes());
     };
 }
 pub(crate) use say;

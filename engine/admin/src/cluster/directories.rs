@@ -1,0 +1,193 @@
+//! The data directories of brokers: what is in each, and moves between those of one broker.
+
+use super::known::tell;
+use super::progress::Progress;
+use crate::failures::{all_fine, refused};
+use crate::view::{Format, View, print_line};
+use clap::Args;
+use client::Cluster;
+use runtime::clock;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use wire::messages::{
+    AlterReplicaLogDir, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+    DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeLogDirsResult,
+};
+
+const LOOK: Duration = Duration::from_millis(250);
+
+#[derive(Args)]
+pub(crate) struct Move {
+    /// The broker's node.id
+    broker: i32,
+    /// Destination in the broker's log.dirs; a partition's current directory cancels its move
+    to: PathBuf,
+    /// Move the partitions in this log directory
+    #[arg(long, value_name = "DIR", required_unless_present = "topic")]
+    from: Option<PathBuf>,
+    /// Move the partitions of this topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Move only these partitions of the topic
+    #[arg(long, value_delimiter = ',', requires = "topic")]
+    partitions: Vec<i32>,
+    /// Wait for the moves to finish, and fail if any does not
+    #[arg(long)]
+    wait: bool,
+}
+
+async fn described(
+    cluster: &mut Cluster,
+    address: &str,
+) -> Result<Vec<DescribeLogDirsResult>, String> {
+    let request = DescribeLogDirsRequest { topics: None };
+    let told: DescribeLogDirsResponse = cluster.ask_at(address, &request).await?;
+    if told.error_code == 0 {
+        Ok(told.results)
+    } else {
+        Err(refused(address, told.error_code, None))
+    }
+}
+
+/// The partitions in a directory, or the copies that are `on_their_way` there.
+fn held(
+    dir: &DescribeLogDirsResult,
+    on_their_way: bool,
+) -> impl Iterator<Item = (&str, &DescribeLogDirsPartition)> {
+    let all =
+        dir.topics.iter().flat_map(|topic| topic.partitions.iter().map(|one| (&*topic.name, one)));
+    all.filter(move |(_, one)| one.is_future_key == on_their_way)
+}
+
+pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), String> {
+    let columns =
+        ["BROKER", "DIRECTORY", "STATE", "PARTITIONS", "BYTES", "FUTURE-REPLICAS", "FREE-BYTES"];
+    let (mut view, mut failures) =
+        (View::new(&columns).legacy_key("FUTURE-REPLICAS", "coming"), Vec::new());
+    for node in cluster.nodes().to_vec() {
+        let dirs = described(cluster, &node.address).await.map_err(|why| failures.push(why));
+        for dir in dirs.unwrap_or_default() {
+            view.row(vec![
+                json!(node.id),
+                json!(dir.log_dir),
+                json!(if dir.error_code == 0 { "online" } else { "offline" }),
+                json!(held(&dir, false).count()),
+                json!(held(&dir, false).map(|(_, one)| one.partition_size).sum::<i64>()),
+                json!(held(&dir, true).count()),
+                json!((dir.usable_bytes >= 0).then_some(dir.usable_bytes)),
+            ]);
+        }
+    }
+    view.show(format);
+    all_fine(failures)
+}
+
+impl Move {
+    /// One of the broker's directories.
+    fn find<'d>(
+        &self,
+        dirs: &'d [DescribeLogDirsResult],
+        path: &Path,
+    ) -> Result<&'d DescribeLogDirsResult, String> {
+        dirs.iter().find(|dir| Path::new(&dir.log_dir) == path).ok_or_else(|| {
+            let known: Vec<&str> = dirs.iter().map(|dir| &*dir.log_dir).collect();
+            format!(
+                "broker {} has no log directory {}; its directories are {}",
+                self.broker,
+                path.display(),
+                known.join(", ")
+            )
+        })
+    }
+
+    pub(super) async fn run(self, cluster: &mut Cluster) -> Result<(), String> {
+        let address = cluster.address_of(self.broker);
+        let address =
+            address.ok_or(format!("broker {} does not exist or is fenced", self.broker))?;
+        let dirs = described(cluster, &address).await?;
+        let path = self.find(&dirs, &self.to)?.log_dir.clone();
+        let from = match &self.from {
+            Some(from) => std::slice::from_ref(self.find(&dirs, from)?),
+            None => &dirs,
+        };
+        let all = from.iter().flat_map(|dir| held(dir, false));
+        let mut chosen: Vec<_> = all.map(|(topic, one)| (topic, one.partition_index)).collect();
+        if let Some(topic) = &self.topic {
+            let is_meant = |index| self.partitions.is_empty() || self.partitions.contains(&index);
+            chosen.retain(|(name, index)| name == topic && is_meant(*index));
+            let lacks = |index: &i32| !chosen.contains(&(topic, *index));
+            if chosen.is_empty() || self.partitions.iter().any(lacks) {
+                return Err(format!("broker {} has no matching partition of {topic}", self.broker));
+            }
+        }
+        chosen.sort_unstable();
+        let topics = chosen.chunk_by(|a, b| a.0 == b.0).map(|of_topic| DescribableLogDirTopic {
+            topic: of_topic[0].0.to_owned(),
+            partitions: of_topic.iter().map(|(_, index)| *index).collect(),
+        });
+        let dirs = vec![AlterReplicaLogDir { path: path.clone(), topics: topics.collect() }];
+        let told: AlterReplicaLogDirsResponse =
+            cluster.ask_at(&address, &AlterReplicaLogDirsRequest { dirs }).await?;
+        let failures = told.results.iter().flat_map(|topic| {
+            let failed = topic.partitions.iter().filter(|one| one.error_code != 0);
+            failed.map(|one| {
+                refused(&format!("{}-{}", topic.name, one.partition_index), one.error_code, None)
+            })
+        });
+        all_fine(failures.collect())?;
+        if self.wait {
+            self.until_there(cluster, &address, &chosen).await?;
+            if let (Some(from), None) =
+                (self.from.as_ref().filter(|from| **from != self.to), &self.topic)
+            {
+                let dirs = described(cluster, &address).await?;
+                if held(self.find(&dirs, from)?, false).count() > 0 {
+                    return Err(format!(
+                        "{} received new partitions during the move; run the command again",
+                        from.display()
+                    ));
+                }
+            }
+        }
+        let are = if self.wait { "are in" } else { "are moving to" };
+        print_line(&format!("{} partitions {are} {path}", chosen.len()));
+        Ok(())
+    }
+
+    async fn until_there(
+        &self,
+        cluster: &mut Cluster,
+        address: &str,
+        chosen: &[(&str, i32)],
+    ) -> Result<(), String> {
+        let mut progress = Progress::default();
+        loop {
+            let dirs = described(cluster, address).await?;
+            let to = self.find(&dirs, &self.to)?;
+            let ours = |on_their_way| {
+                held(to, on_their_way).filter(|(topic, one)| {
+                    chosen.binary_search(&(topic, one.partition_index)).is_ok()
+                })
+            };
+            let (there, all) = (ours(false).count(), chosen.len());
+            if ours(true).count() == 0 {
+                let failed =
+                    || format!("only {there} of {all} partitions were moved: see the broker's log");
+                return if there == all { Ok(()) } else { Err(failed()) };
+            }
+            if progress.is_due(clock::now()) {
+                let sources = dirs.iter().filter(|dir| dir.log_dir != to.log_dir);
+                let sources = sources.flat_map(|dir| held(dir, false)).filter(|(topic, one)| {
+                    chosen.binary_search(&(topic, one.partition_index)).is_ok()
+                });
+                let full: i64 = sources.map(|(_, one)| one.partition_size).sum();
+                let copied: i64 = ours(true).map(|(_, one)| one.partition_size).sum();
+                let details = progress.describe(clock::now(), Some((full - copied).max(0)));
+                tell(&format!("{there} of {all} partitions have moved{details}"));
+            }
+            runtime::timer::sleep(LOOK).await;
+        }
+    }
+}

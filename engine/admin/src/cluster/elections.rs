@@ -1,0 +1,56 @@
+//! Has other replicas lead: the first of each partition, or any where none that is in sync lives.
+
+use super::known::{TIMEOUT_MS, all_partitions};
+use crate::failures::{all_fine, refused};
+use crate::view::print_line;
+use client::Cluster;
+use model::ErrorCode;
+use std::collections::BTreeMap;
+use wire::messages::{ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic};
+
+const UNCLEAN: i8 = 1;
+
+pub(super) async fn elect(
+    cluster: &mut Cluster,
+    topics: Vec<String>,
+    unclean: bool,
+) -> Result<(), String> {
+    let mut wanted: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for ((topic, index), one) in all_partitions(cluster, topics).await? {
+        // The controller says so of each other one, too.
+        let is_wanted = if unclean {
+            one.leader_id < 0
+        } else {
+            one.replica_nodes.first() != Some(&one.leader_id)
+        };
+        if is_wanted {
+            wanted.entry(topic).or_default().push(index);
+        }
+    }
+    let of = |(topic, partitions)| ElectLeadersTopic { topic, partitions };
+    let request = ElectLeadersRequest {
+        election_type: if unclean { UNCLEAN } else { 0 },
+        topic_partitions: Some(wanted.into_iter().map(of).collect()),
+        timeout_ms: TIMEOUT_MS,
+    };
+    let told: ElectLeadersResponse = cluster.ask_controller(&request).await?;
+    if told.error_code != 0 {
+        return Err(refused("elect-leaders", told.error_code, None));
+    }
+    let (mut elected, mut failures) = (0, Vec::new());
+    for topic in told.replica_election_results {
+        for one in topic.partition_result {
+            match ErrorCode::from_code(one.error_code) {
+                ErrorCode::None => elected += 1,
+                ErrorCode::ElectionNotNeeded => {}
+                _ => failures.push(refused(
+                    &format!("{}-{}", topic.topic, one.partition_id),
+                    one.error_code,
+                    one.error_message.as_deref(),
+                )),
+            }
+        }
+    }
+    print_line(&format!("{elected} partitions have a new leader"));
+    all_fine(failures)
+}

@@ -1,0 +1,157 @@
+//! `weir cluster health`: one row for each check, and exit code 1 if any check fails.
+
+use super::known::{all_partitions, in_sync_min, lacks, needed, registered};
+use super::probe::{self, Controller};
+use super::reassign::ongoing;
+use crate::failures::all_fine;
+use crate::offsets::Partition;
+use crate::view::{Format, View};
+use client::{Cluster, within};
+use serde_json::json;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use wire::ApiKey;
+use wire::messages::MetadataPartition;
+
+type Partitions = BTreeMap<Partition, MetadataPartition>;
+
+const NAMES_SHOWN_MAX: usize = 5;
+
+/// The outcome of one check: the number of affected items and a description.
+struct Check {
+    name: &'static str,
+    affected: usize,
+    detail: String,
+}
+
+impl Check {
+    fn of(name: &'static str, affected: &[String], when_fine: String, remedy: &str) -> Self {
+        let shown = affected[..affected.len().min(NAMES_SHOWN_MAX)].join(", ");
+        let detail = match affected.len() {
+            0 => when_fine,
+            1..=NAMES_SHOWN_MAX => format!("{shown}; {remedy}"),
+            count => format!("{shown} and {} more; {remedy}", count - NAMES_SHOWN_MAX),
+        };
+        Self { name, affected: affected.len(), detail }
+    }
+}
+
+pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), String> {
+    let mut partitions = all_partitions(cluster, Vec::new()).await?;
+    let mut fenced = fenced_brokers(cluster, &partitions).await?;
+    let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
+    let (controller, unreachable) =
+        runtime::both(probe::controller(&address, &settings), unreachable_brokers(cluster)).await;
+    let is_active = matches!(controller, Controller::Active(_));
+    let is_stale = matches!(controller, Controller::Missing(_));
+    if is_active && partitions.values().any(|one| !lacks(one).is_empty()) {
+        exclude_reassignments(cluster, &mut partitions, &mut fenced).await;
+    }
+    let fenced: Vec<String> = fenced.iter().map(|id| format!("broker {id}")).collect();
+    let responding = format!("{} responding", cluster.nodes().len());
+    let mut checks = vec![
+        controller_check(controller),
+        Check::of("fenced-brokers", &fenced, "none".into(), "start or unregister each one"),
+        Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
+    ];
+    checks.extend(partition_checks(cluster, &partitions).await);
+    let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
+    let mut failed = Vec::new();
+    for Check { name, affected, detail } in checks {
+        let is_from_metadata = !["controller", "unreachable-brokers"].contains(&name);
+        let (status, detail) = match affected {
+            0 if is_stale && is_from_metadata => ("unknown", "the metadata may be stale".into()),
+            0 => ("ok", detail),
+            _ => ("failed", detail),
+        };
+        failed.extend((affected > 0).then_some(name));
+        view.row(vec![json!(name), json!(status), json!(affected), json!(detail)]);
+    }
+    view.show(format);
+    let summary = format!("the cluster is not healthy; failed checks: {}", failed.join(", "));
+    all_fine(Vec::from_iter((!failed.is_empty()).then_some(summary)))
+}
+
+fn controller_check(controller: Controller) -> Check {
+    let (affected, detail) = match controller {
+        Controller::Active(id) => (0, format!("node {id} is the active controller")),
+        Controller::Denied => (1, "this check needs the Describe permission on the cluster".into()),
+        Controller::Missing(why) => {
+            (1, format!("no active controller: {why}; start a majority of the controllers"))
+        }
+    };
+    Check { name: "controller", affected, detail }
+}
+
+/// Kafka before 4.0 does not list fenced brokers, so the replica lists are searched too.
+async fn fenced_brokers(
+    cluster: &mut Cluster,
+    partitions: &Partitions,
+) -> Result<BTreeSet<i32>, String> {
+    let replicas = partitions.values().flat_map(|one| one.replica_nodes.iter().copied());
+    let mut fenced: BTreeSet<i32> = replicas.collect();
+    fenced.retain(|id| cluster.address_of(*id).is_none());
+    if cluster.speaks(ApiKey::DescribeCluster).await? {
+        let (_, brokers) = registered(cluster).await?;
+        fenced.extend(brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
+    }
+    Ok(fenced)
+}
+
+async fn unreachable_brokers(cluster: &Cluster) -> Vec<String> {
+    let failures = RefCell::new(BTreeMap::new());
+    let probe = async |node: &client::Node| {
+        if let Err(why) = probe::broker(&node.address, cluster.settings()).await {
+            failures.borrow_mut().insert(node.id, format!("broker {} ({why})", node.id));
+        }
+    };
+    runtime::all(cluster.nodes().iter().map(&probe).collect()).await;
+    failures.take().into_values().collect()
+}
+
+/// Removes the replicas that a reassignment is still adding, as Kafka's UnderReplicatedPartitions
+/// metric does. A fenced broker that has only such replicas is a shadow, which always stays fenced.
+async fn exclude_reassignments(
+    cluster: &mut Cluster,
+    partitions: &mut Partitions,
+    fenced: &mut BTreeSet<i32>,
+) {
+    let limit = probe::limit(cluster.settings());
+    let Some(Ok(reassignments)) = within(limit, ongoing(cluster)).await else { return };
+    let mut shadows = BTreeSet::new();
+    for (id, [_, adding, removing]) in reassignments {
+        let Some(one) = partitions.get_mut(&id) else { continue };
+        one.replica_nodes.retain(|node| !adding.contains(node) || one.isr_nodes.contains(node));
+        shadows.extend(adding.into_iter().filter(|_| removing.is_empty()));
+    }
+    let has_replica = |id: &i32| partitions.values().any(|one| one.replica_nodes.contains(id));
+    fenced.retain(|id| !shadows.contains(id) || has_replica(id));
+}
+
+async fn partition_checks(cluster: &mut Cluster, partitions: &Partitions) -> [Check; 3] {
+    let names = |is_affected: &dyn Fn(&Partition, &MetadataPartition) -> bool| -> Vec<String> {
+        let affected = partitions.iter().filter(|(id, one)| is_affected(id, one));
+        affected.map(|((topic, index), _)| format!("{topic}-{index}")).collect()
+    };
+    let check = |name, affected: Vec<String>, flag: &str| {
+        let remedy = format!("see `weir cluster partitions {flag}`");
+        Check::of(name, &affected, format!("none of {}", partitions.len()), &remedy)
+    };
+    let lacking = partitions.iter().filter(|(_, one)| !lacks(one).is_empty()).map(|(id, _)| id);
+    let name = "under-min-isr-partitions";
+    let under_min_isr = match in_sync_min(cluster, lacking).await {
+        Ok(min) => {
+            let affected = names(&|id, one| one.isr_nodes.len() < needed(&min, id, one));
+            check(name, affected, "--under-min-isr")
+        }
+        Err(why) => {
+            Check { name, affected: 1, detail: format!("cannot read min.insync.replicas: {why}") }
+        }
+    };
+    let under_replicated = names(&|_, one| !lacks(one).is_empty());
+    [
+        check("offline-partitions", names(&|_, one| one.leader_id < 0), "--offline"),
+        under_min_isr,
+        check("under-replicated-partitions", under_replicated, "--under-replicated"),
+    ]
+}

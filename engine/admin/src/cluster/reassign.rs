@@ -1,0 +1,608 @@
+//! `weir cluster reassign`: a plan of who is to have which partitions, carried out, looked at, taken back.
+//!
+//! Plans are files of the form that Kafka's own tool reads and writes.
+
+use super::known::{TIMEOUT_MS, all_partitions, registered, tell};
+use super::progress::Progress;
+use super::spread::{Brokers, Placed, spread};
+use super::throttle;
+use crate::failures::{all_fine, refused};
+use crate::offsets::Partition;
+use crate::topic::sizes_by_broker;
+use crate::units;
+use crate::view::{Format, View, print_json_text, print_line};
+use clap::{Args, Subcommand};
+use client::{Cluster, within};
+use model::ErrorCode;
+use runtime::{clock, timer};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use wire::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, DescribeClusterBroker,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignableTopic,
+};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often brokers are asked again that do not know yet what the controller has done.
+const LOOKS_MAX: usize = 6;
+/// A progress line omits the sizes if the brokers take longer than this to report them.
+const SIZES_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Subcommand)]
+pub(crate) enum Verb {
+    /// Generate a balanced, rack-aware reassignment plan that moves few replicas
+    Plan {
+        /// Target brokers; omit a broker to drain it, or include a new one to fill it
+        #[arg(long, required = true, value_delimiter = ',', value_name = "ID[,...]")]
+        brokers: Vec<i32>,
+        /// Topic to reassign; may be repeated (default: all topics)
+        #[arg(long)]
+        topic: Vec<String>,
+        /// New replication factor (default: unchanged)
+        #[arg(long)]
+        replication_factor: Option<usize>,
+        /// Write the plan to this file (default: standard output)
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+    /// Start the reassignments of a plan; the partitions stay available
+    Execute {
+        /// Reassignment plan in JSON
+        plan: PathBuf,
+        /// Write a rollback plan to this file; a file with a different plan is never overwritten
+        #[arg(long, value_name = "FILE")]
+        undo: Option<PathBuf>,
+        /// Limit reassignment traffic from and to each broker to this rate, such as 50MB; `verify`
+        /// removes the throttle
+        #[arg(long, value_name = "BYTES/S", value_parser = units::rate)]
+        throttle: Option<u64>,
+    },
+    /// Show reassignments in progress, check a plan, and remove its throttle once it is complete
+    Verify {
+        /// Reassignment plan in JSON
+        plan: Option<PathBuf>,
+        /// Wait until the reassignments finish
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Cancel reassignments in progress and restore the original replicas
+    Cancel(Which),
+}
+
+#[derive(Args)]
+pub(crate) struct Which {
+    /// Cancel only the reassignments in this plan
+    plan: Option<PathBuf>,
+}
+
+pub(super) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Result<(), String> {
+    match verb {
+        Verb::Plan { brokers, topic, replication_factor, out } => {
+            let plan = work_out(cluster, &brokers, topic, replication_factor).await?;
+            match out {
+                Some(path) => write(&path, &plan),
+                None => {
+                    print_json_text(&text_of(&plan));
+                    Ok(())
+                }
+            }
+        }
+        Verb::Execute { plan, undo, throttle } => {
+            let done = execute(cluster, &read(&plan)?, undo.as_deref(), throttle).await?;
+            print_line(&format!(
+                "{done} partitions are being reassigned; see `weir cluster reassign verify {}`",
+                plan.display()
+            ));
+            Ok(())
+        }
+        Verb::Verify { plan, wait } => {
+            let plan = plan.map(|plan| read(&plan)).transpose()?;
+            verify(cluster, plan.as_deref(), wait, format).await
+        }
+        Verb::Cancel(Which { plan }) => {
+            let plan = plan.map(|plan| read(&plan)).transpose()?;
+            cancel(cluster, plan.as_deref()).await
+        }
+    }
+}
+
+fn text_of(plan: &[Placed]) -> String {
+    let one = |one: &Placed| json!({"topic": one.topic, "partition": one.partition, "replicas": one.replicas});
+    let partitions: Vec<Value> = plan.iter().map(one).collect();
+    let text = serde_json::to_string_pretty(&json!({"version": 1, "partitions": partitions}));
+    text.expect("a value becomes text") + "\n"
+}
+
+fn write(path: &Path, plan: &[Placed]) -> Result<(), String> {
+    let written = std::fs::write(path, text_of(plan));
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+fn read(path: &Path) -> Result<Vec<Placed>, String> {
+    let text = std::fs::read_to_string(path);
+    let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    parse(&text)
+        .map_err(|why| format!("{} is not a valid reassignment plan: {why}", path.display()))
+}
+
+fn parse(text: &str) -> Result<Vec<Placed>, String> {
+    let value: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let partitions = value["partitions"].as_array().ok_or("the key \"partitions\" is missing")?;
+    let mut seen = BTreeSet::new();
+    let one = |one: &Value| {
+        let id = |id: &Value| id.as_i64().and_then(|id| i32::try_from(id).ok());
+        let replicas = one["replicas"].as_array().map(|ids| ids.iter().map(id).collect());
+        let (Some(topic), Some(partition), Some(Some(replicas))) =
+            (one["topic"].as_str(), id(&one["partition"]), replicas)
+        else {
+            return Err(format!("topic, partition and replicas are expected, not {one}"));
+        };
+        let replicas: Vec<i32> = replicas;
+        let different: BTreeSet<_> = replicas.iter().collect();
+        if replicas.is_empty() || different.len() < replicas.len() {
+            return Err(format!("{topic}-{partition} needs a non-empty list of distinct replicas"));
+        }
+        if one["log_dirs"].as_array().into_iter().flatten().any(|dir| dir != "any") {
+            return Err(format!(
+                "{topic}-{partition} specifies log directories; omit them, and use weir cluster \
+                 move afterwards"
+            ));
+        }
+        if !seen.insert((topic.to_owned(), partition)) {
+            return Err(format!("{topic}-{partition} is listed twice"));
+        }
+        Ok(Placed { topic: topic.to_owned(), partition, replicas })
+    };
+    partitions.iter().map(one).collect()
+}
+
+/// Moves that give these brokers as many replicas each; says how much that is.
+pub(super) async fn work_out(
+    cluster: &mut Cluster,
+    ids: &[i32],
+    topics: Vec<String>,
+    copies: Option<usize>,
+) -> Result<Vec<Placed>, String> {
+    let (_, known) = registered(cluster).await?;
+    let mut brokers = Brokers::new();
+    for id in ids {
+        let found = known.iter().find(|broker| broker.broker_id == *id && !broker.is_fenced);
+        let found = found.ok_or_else(|| format!("broker {id} does not exist or is fenced"))?;
+        brokers.insert(*id, found.rack.clone());
+    }
+    let all = all_partitions(cluster, topics).await?;
+    let moving = ongoing(cluster).await?;
+    // A shadow is no copy that counts, and its move stays open: its partitions stay as they are.
+    let (waiting, all): (Vec<_>, Vec<_>) = all.iter().partition(|(id, _)| {
+        moving.get(*id).is_some_and(|one| !shadows_of(one, &known).is_empty())
+    });
+    if !waiting.is_empty() {
+        tell(&format!(
+            "{} partitions are left out because they are being reassigned to a shadow or a fenced \
+             broker; cancel those reassignments to move them",
+            waiting.len()
+        ));
+    }
+    let placed = all.into_iter().map(|(id, one)| Placed {
+        topic: id.0.clone(),
+        partition: id.1,
+        // What is on its way counts as there: it is not copied twice.
+        replicas: match moving.get(id) {
+            Some([replicas, _, going]) => without(replicas, going),
+            None => one.replica_nodes.clone(),
+        },
+    });
+    let placed: Vec<Placed> = placed.collect();
+    let most = copies.or_else(|| placed.iter().map(|one| one.replicas.len()).max()).unwrap_or(1);
+    if copies == Some(0) || most > brokers.len() {
+        return Err(format!(
+            "replication factor {most} exceeds the {} brokers; list more brokers",
+            brokers.len()
+        ));
+    }
+    let wanted = spread(&placed, &brokers, copies);
+    let sizes = sizes_by_broker(cluster).await;
+    let (mut moved, mut new, mut bytes) = (Vec::new(), 0, 0);
+    for (before, after) in placed.iter().zip(wanted) {
+        let added = after.replicas.iter().filter(|id| !before.replicas.contains(id)).count();
+        let key = (before.topic.clone(), before.partition);
+        let size = sizes.values().filter_map(|sizes| sizes.get(&key)).max();
+        (new, bytes) = (new + added, bytes + added as i64 * size.copied().unwrap_or(0));
+        if after != *before {
+            moved.push(after);
+        }
+    }
+    tell(&format!(
+        "{} of {} partitions change; {new} replicas are added, about {} MB",
+        moved.len(),
+        placed.len(),
+        bytes / 1_000_000
+    ));
+    Ok(moved)
+}
+
+/// Moves in one request. They are one batch of the controllers' log.
+const MOVES_AT_ONCE: usize = 5_000;
+
+/// Asks for these moves; null replicas stop one.
+async fn alter(
+    cluster: &mut Cluster,
+    moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
+) -> Result<usize, String> {
+    let (mut moves, mut done, mut failures) = (moves.peekable(), 0, Vec::new());
+    while moves.peek().is_some() {
+        match alter_some(cluster, moves.by_ref().take(MOVES_AT_ONCE), &mut failures).await {
+            Ok(more) => done += more,
+            Err(why) if done == 0 && failures.is_empty() => return Err(why),
+            Err(why) => {
+                failures.push(format!(
+                    "the request failed after it was applied to {done} partitions: {why}"
+                ));
+                break;
+            }
+        }
+    }
+    all_fine(failures).map(|()| done)
+}
+
+/// Returns how many were done, and notes those that were refused.
+async fn alter_some(
+    cluster: &mut Cluster,
+    moves: impl Iterator<Item = (Partition, Option<Vec<i32>>)>,
+    failures: &mut Vec<String>,
+) -> Result<usize, String> {
+    let mut topics: BTreeMap<String, Vec<ReassignablePartition>> = BTreeMap::new();
+    for ((topic, partition_index), replicas) in moves {
+        let partition = ReassignablePartition { partition_index, replicas };
+        topics.entry(topic).or_default().push(partition);
+    }
+    let topic = |(name, partitions)| ReassignableTopic { name, partitions };
+    let topics = topics.into_iter().map(topic).collect();
+    let request =
+        AlterPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics, ..Default::default() };
+    let told: AlterPartitionReassignmentsResponse = cluster.ask_controller(&request).await?;
+    if told.error_code != 0 {
+        return Err(refused("reassign", told.error_code, told.error_message.as_deref()));
+    }
+    let mut done = 0;
+    for topic in told.responses {
+        for one in topic.partitions {
+            let name = format!("{}-{}", topic.name, one.partition_index);
+            match ErrorCode::from_code(one.error_code) {
+                ErrorCode::None => done += 1,
+                ErrorCode::NoReassignmentInProgress => {}
+                _ => failures.push(refused(&name, one.error_code, one.error_message.as_deref())),
+            }
+        }
+    }
+    Ok(done)
+}
+
+/// Keeps the way back. After a run that was interrupted the file may be the only one that knows it.
+fn write_undo(path: &Path, before: &[Placed]) -> Result<(), String> {
+    let is_file = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+    if is_file && std::fs::read_to_string(path).ok() != Some(text_of(before)) {
+        return Err(format!(
+            "{} already exists and may be the rollback plan of an earlier run; remove it, or give \
+             --undo another name; no reassignment was started",
+            path.display()
+        ));
+    }
+    write(path, before)
+}
+
+pub(super) async fn execute(
+    cluster: &mut Cluster,
+    plan: &[Placed],
+    undo: Option<&Path>,
+    rate: Option<u64>,
+) -> Result<usize, String> {
+    let topics: BTreeSet<&String> = plan.iter().map(|one| &one.topic).collect();
+    let topics: Vec<String> = topics.into_iter().cloned().collect();
+    let now =
+        if topics.is_empty() { BTreeMap::new() } else { all_partitions(cluster, topics).await? };
+    let (moving, (_, brokers)) = (ongoing(cluster).await?, registered(cluster).await?);
+    let mut before = Vec::new();
+    for one in plan {
+        let known = now.get(&(one.topic.clone(), one.partition));
+        // A shadow is fenced for good: it may have one more copy, and replace none.
+        let only_adds =
+            known.is_some_and(|known| without(&known.replica_nodes, &one.replicas).is_empty());
+        let serves =
+            |id: &&i32| brokers.iter().any(|b| b.broker_id == **id && (only_adds || !b.is_fenced));
+        if let Some(away) = one.replicas.iter().find(|id| !serves(id)) {
+            return Err(format!(
+                "the plan assigns {}-{} to broker {away}, which is fenced or unknown; no \
+                 reassignment was started",
+                one.topic, one.partition
+            ));
+        }
+        let known = known.ok_or_else(|| {
+            format!("{}-{}: the partition does not exist", one.topic, one.partition)
+        })?;
+        let replicas = match moving.get(&(one.topic.clone(), one.partition)) {
+            // Those that are still coming have nothing that others could copy, and nothing to go back to.
+            Some([replicas, coming, _]) => without(replicas, coming),
+            None => known.replica_nodes.clone(),
+        };
+        before.push(Placed { replicas, ..one.clone() });
+    }
+    if let Some(path) = undo {
+        write_undo(path, &before)?;
+    }
+    let moves =
+        plan.iter().map(|one| ((one.topic.clone(), one.partition), Some(one.replicas.clone())));
+    let begin = async {
+        if let Some(rate) = rate {
+            throttle::begin(cluster, &before, plan, rate).await?;
+        }
+        alter(cluster, moves).await
+    };
+    let begun = begin.await;
+    if begun.is_err()
+        && rate.is_some()
+        && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
+    {
+        tell(&format!(
+            "a throttle may remain; remove it with `reassign verify PLAN`, or repeat the \
+             `balance` command: {why}"
+        ));
+    }
+    begun
+}
+
+fn without(replicas: &[i32], others: &[i32]) -> Vec<i32> {
+    replicas.iter().filter(|id| !others.contains(id)).copied().collect()
+}
+
+/// What is on its way: the replicas, those that come, and those that go.
+pub(super) async fn ongoing(
+    cluster: &mut Cluster,
+) -> Result<BTreeMap<Partition, [Vec<i32>; 3]>, String> {
+    let request = ListPartitionReassignmentsRequest { timeout_ms: TIMEOUT_MS, topics: None };
+    let told: ListPartitionReassignmentsResponse = cluster.ask_controller(&request).await?;
+    if told.error_code != 0 {
+        return Err(refused("reassign", told.error_code, told.error_message.as_deref()));
+    }
+    let mut found = BTreeMap::new();
+    for topic in told.topics {
+        for one in topic.partitions {
+            let id = (topic.name.clone(), one.partition_index);
+            found.insert(id, [one.replicas, one.adding_replicas, one.removing_replicas]);
+        }
+    }
+    Ok(found)
+}
+
+/// The brokers to which a move only adds a copy, and which are fenced: shadows, as far as anybody can tell.
+fn shadows_of([_, coming, going]: &[Vec<i32>; 3], brokers: &[DescribeClusterBroker]) -> Vec<i32> {
+    let is_fenced = |id: &&i32| brokers.iter().any(|one| one.broker_id == **id && one.is_fenced);
+    coming.iter().filter(|id| going.is_empty() && is_fenced(id)).copied().collect()
+}
+
+/// The partitions that shadows copy, each with its shadows.
+pub(super) async fn to_shadows(
+    cluster: &mut Cluster,
+    brokers: &[DescribeClusterBroker],
+) -> Result<BTreeMap<Partition, Vec<i32>>, String> {
+    if brokers.iter().all(|one| !one.is_fenced) {
+        return Ok(BTreeMap::new());
+    }
+    let all = ongoing(cluster).await?.into_iter().map(|(id, one)| (id, shadows_of(&one, brokers)));
+    Ok(all.filter(|(_, shadows)| !shadows.is_empty()).collect())
+}
+
+/// Where the moves that were begun before will end. Those to a shadow never do.
+pub(super) async fn under_way(
+    cluster: &mut Cluster,
+    brokers: &[DescribeClusterBroker],
+) -> Result<Vec<Placed>, String> {
+    let all = ongoing(cluster).await?.into_iter();
+    let placed = |((topic, partition), [replicas, _, going]): (Partition, [Vec<i32>; 3])| Placed {
+        topic,
+        partition,
+        replicas: without(&replicas, &going),
+    };
+    Ok(all.filter(|(_, one)| shadows_of(one, brokers).is_empty()).map(placed).collect())
+}
+
+/// Those of the moves that a plan is about; without one, all.
+fn of_plan<T>(moving: &BTreeMap<Partition, T>, plan: Option<&[Placed]>) -> Vec<Partition> {
+    let Some(plan) = plan else { return moving.keys().cloned().collect() };
+    let all = plan.iter().map(|one| (one.topic.clone(), one.partition));
+    all.filter(|id| moving.contains_key(id)).collect()
+}
+
+/// Ends the throttle of these topics, but for those of which something is still on its way.
+pub(super) async fn end_throttle<'t>(
+    cluster: &mut Cluster,
+    topics: impl Iterator<Item = &'t String>,
+) -> Result<(), String> {
+    let mut topics: BTreeSet<String> = topics.cloned().collect();
+    ongoing(cluster).await?.keys().for_each(|(topic, _)| _ = topics.remove(topic));
+    throttle::end(cluster, &topics).await
+}
+
+/// Waits until nothing of a plan is on its way. Other moves may never end, as those to a shadow.
+async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
+    let mut progress = Progress::default();
+    loop {
+        let all = ongoing(cluster).await?;
+        let moving = of_plan(&all, plan);
+        if moving.is_empty() {
+            return Ok(());
+        }
+        if progress.is_due(clock::now()) {
+            let sizes = within(SIZES_WITHIN, sizes_by_broker(cluster)).await;
+            let left_in = |sizes: &Sizes| {
+                let left = |id: &Partition| bytes_left(sizes, id, &all[id][1]);
+                moving.iter().map(left).sum::<Option<i64>>()
+            };
+            let details = progress.describe(clock::now(), sizes.as_ref().and_then(left_in));
+            tell(&format!("{} partitions are being reassigned{details}", moving.len()));
+        }
+        timer::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// The size of each replica, by broker.
+type Sizes = BTreeMap<i32, BTreeMap<Partition, i64>>;
+
+/// The bytes by which the new replicas are smaller than the largest one, if any size is known.
+fn bytes_left(sizes: &Sizes, id: &Partition, adding: &[i32]) -> Option<i64> {
+    let full = sizes.values().filter_map(|replicas| replicas.get(id)).max()?;
+    let copied = |broker: &i32| sizes.get(broker).and_then(|replicas| replicas.get(id)).copied();
+    Some(adding.iter().map(|broker| full - copied(broker).unwrap_or(0)).sum())
+}
+
+/// Waits until a plan that was begun is carried out, and ends its throttle.
+pub(super) async fn until_done(cluster: &mut Cluster, plan: &[Placed]) -> Result<(), String> {
+    until_arrived(cluster, Some(plan)).await?;
+    end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
+    let now = placed_now(cluster, plan, &BTreeMap::new()).await?;
+    let differs =
+        |one: &&Placed| now.get(&(one.topic.clone(), one.partition)) != Some(&one.replicas);
+    let differ = plan.iter().filter(differs);
+    let name =
+        |one: &Placed| format!("{}-{} did not reach its target replicas", one.topic, one.partition);
+    all_fine(differ.map(name).collect())
+}
+
+async fn verify(
+    cluster: &mut Cluster,
+    plan: Option<&[Placed]>,
+    wait: bool,
+    format: Format,
+) -> Result<(), String> {
+    if wait {
+        until_arrived(cluster, plan).await?;
+    }
+    let moving = ongoing(cluster).await?;
+    let mut view = View::new(&["TOPIC", "PARTITION", "STATE", "REPLICAS", "ADDING", "REMOVING"])
+        .legacy_key("ADDING", "coming")
+        .legacy_key("REMOVING", "going")
+        .term("STATE", "moves", "in progress");
+    let mut rest = Vec::new();
+    for ((topic, partition), [replicas, coming, going]) in &moving {
+        view.row(vec![
+            json!(topic),
+            json!(partition),
+            json!("moves"),
+            json!(replicas),
+            json!(coming),
+            json!(going),
+        ]);
+    }
+    if let Some(plan) = plan {
+        let all = placed_now(cluster, plan, &moving).await?;
+        for one in plan {
+            let key = (one.topic.clone(), one.partition);
+            if moving.contains_key(&key) {
+                rest.push(format!("{}-{} is being reassigned", key.0, key.1));
+                continue;
+            }
+            let replicas = all.get(&key);
+            let state = if replicas == Some(&one.replicas) { "done" } else { "differs" };
+            if state == "differs" {
+                rest.push(format!("the replicas of {}-{} do not match the plan", key.0, key.1));
+            }
+            let none = Vec::<i32>::new();
+            view.row(vec![
+                json!(key.0),
+                json!(key.1),
+                json!(state),
+                json!(replicas),
+                json!(none),
+                json!(none),
+            ]);
+        }
+    }
+    view.show(format);
+    if let Some(plan) = plan {
+        end_throttle(cluster, plan.iter().map(|one| &one.topic)).await?;
+    }
+    all_fine(rest)
+}
+
+/// Who has which partition. The broker that is asked may hear of what has just been done a little later.
+async fn placed_now(
+    cluster: &mut Cluster,
+    plan: &[Placed],
+    moving: &BTreeMap<Partition, [Vec<i32>; 3]>,
+) -> Result<BTreeMap<Partition, Vec<i32>>, String> {
+    let mut looks = 1;
+    loop {
+        let all = all_partitions(cluster, Vec::new()).await?;
+        let all: BTreeMap<Partition, Vec<i32>> =
+            all.into_iter().map(|(id, known)| (id, known.replica_nodes)).collect();
+        let is_as_planned = |one: &Placed| {
+            let id = (one.topic.clone(), one.partition);
+            moving.contains_key(&id) || all.get(&id) == Some(&one.replicas)
+        };
+        if looks == LOOKS_MAX || plan.iter().all(is_as_planned) {
+            return Ok(all);
+        }
+        looks += 1;
+        timer::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn cancel(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result<(), String> {
+    let stops = of_plan(&ongoing(cluster).await?, plan);
+    let done = alter(cluster, stops.iter().map(|id| (id.clone(), None))).await?;
+    // Some of a plan may have arrived, or never have been begun.
+    let planned = plan.into_iter().flatten().map(|one| &one.topic);
+    end_throttle(cluster, stops.iter().map(|(topic, _)| topic).chain(planned)).await?;
+    print_line(&format!("cancelled the reassignment of {done} partitions"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_is_not_about_the_moves_of_others() {
+        let moving = BTreeMap::from([0, 1].map(|partition| (("a".to_owned(), partition), ())));
+        let plan =
+            [1, 2].map(|partition| Placed { topic: "a".to_owned(), partition, replicas: vec![1] });
+        assert_eq!(of_plan(&moving, Some(&plan)), [("a".to_owned(), 1)]);
+        assert_eq!(of_plan(&moving, None).len(), 2);
+    }
+
+    #[test]
+    fn the_way_back_of_an_earlier_run_is_not_written_over() {
+        let dir = runtime::fs::TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
+        let path = dir.path().join("back.json");
+        let on = |id| [Placed { topic: "a".to_owned(), partition: 0, replicas: vec![id] }];
+        assert_eq!([write_undo(&path, &on(1)), write_undo(&path, &on(1))], [Ok(()), Ok(())]);
+        assert!(write_undo(&path, &on(2)).unwrap_err().contains("already exists"));
+        assert_eq!(read(&path).unwrap(), on(1));
+    }
+
+    #[test]
+    fn plans_are_read_as_they_are_written_and_wrong_ones_say_why() {
+        let plan = vec![
+            Placed { topic: "a".to_owned(), partition: 0, replicas: vec![3, 1] },
+            Placed { topic: "b".to_owned(), partition: 7, replicas: vec![2] },
+        ];
+        assert_eq!(parse(&text_of(&plan)), Ok(plan));
+        let one = |one: &str| parse(&format!(r#"{{"version":1,"partitions":[{one}]}}"#));
+        let whole = r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":["any"]}"#;
+        assert_eq!(one(whole).unwrap().len(), 1, "as Kafka's tool writes it");
+        assert!(one(&format!("{whole},{whole}")).unwrap_err().contains("twice"));
+        for wrong in [
+            r#"{"topic":"t","partition":0}"#,
+            r#"{"topic":"t","partition":0,"replicas":[1],"log_dirs":["/b"]}"#,
+            r#"{"topic":"t","partition":0,"replicas":[1,"2"]}"#,
+            r#"{"topic":"t","partition":0,"replicas":[1,1]}"#,
+            r#"{"topic":"t","partition":0,"replicas":[]}"#,
+        ] {
+            assert!(one(wrong).is_err(), "{wrong}");
+        }
+        assert!(parse("{}").is_err() && parse("plan").is_err());
+    }
+}

@@ -1,0 +1,46 @@
+//! What a broker refused, in words.
+
+use model::ErrorCode;
+use model::text::{Secrets, printable};
+use std::io::Write;
+use std::process::ExitCode;
+use std::sync::LazyLock;
+
+/// Separates the failures within one error. It is random so that no name can contain it.
+static SEPARATOR: LazyLock<String> = LazyLock::new(|| format!("\n{:x}\n", runtime::random::seed()));
+
+/// Explains, once, why `produce` or `consume` is slow.
+pub(super) const THROTTLED: &str =
+    "a broker is throttling this client because it exceeds a quota; see `weir quota effective`";
+
+/// An error in words: what it was about, Kafka's name of it, and what the broker said.
+pub(super) fn refused(what: &str, code: i16, said: Option<&str>) -> String {
+    let error = ErrorCode::from_code(code);
+    let said = said.filter(|said| !said.is_empty()).unwrap_or_else(|| error.meaning());
+    format!("{what}: {} ({said})", error.name())
+}
+
+/// All of them in one text, or fine.
+pub(super) fn all_fine(failures: Vec<String>) -> Result<(), String> {
+    if failures.is_empty() { Ok(()) } else { Err(failures.join(&SEPARATOR)) }
+}
+
+/// Splits an error into the failures that [`all_fine`] joined, to print each on its own line.
+pub(super) fn split(error: &str) -> impl Iterator<Item = &str> {
+    error.split(SEPARATOR.as_str())
+}
+
+/// Prints one line on standard error, while the command continues.
+pub(super) fn report(line: &str) {
+    let _ = writeln!(std::io::stderr(), "weir: {}", printable(line));
+}
+
+/// Prints each failure on standard error, without secrets, and returns exit code 1.
+pub fn failed(why: &str) -> ExitCode {
+    // A broker may quote the value of a setting that it rejects.
+    let secrets = Secrets::of(std::env::args_os().chain(std::env::var_os("WEIR_BOOTSTRAP_SERVER")));
+    for failure in split(why) {
+        let _ = writeln!(std::io::stderr(), "weir: {}", printable(&secrets.redact(failure)));
+    }
+    ExitCode::FAILURE
+}

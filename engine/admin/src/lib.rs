@@ -1,0 +1,175 @@
+//! The admin commands and the web console. They use only the Kafka protocol, so they work with any
+//! Kafka cluster.
+//!
+//! In: flags. Out: a table or JSON on standard output. Never: an import of `broker`.
+#![forbid(unsafe_code)]
+
+mod acl;
+mod bootstrap;
+mod cluster;
+mod config;
+mod connection;
+mod failures;
+mod flags;
+mod group;
+mod lag;
+mod offsets;
+pub mod output;
+mod profiles;
+mod quota;
+mod records;
+mod share_group;
+mod streams_group;
+mod topic;
+mod topic_changes;
+mod transaction;
+pub mod ui;
+pub mod units;
+mod user;
+pub mod view;
+
+pub use connection::Where;
+pub use failures::failed;
+
+use crate::view::Format;
+use clap::{Args, FromArgMatches, Subcommand};
+use client::Cluster;
+use runtime::{Io, Runtime, clock, timer};
+use std::process::ExitCode;
+use std::time::Duration;
+
+#[derive(Subcommand)]
+enum Admin {
+    #[command(flatten)]
+    Records(records::Verb),
+    /// Create, list, describe, alter and delete topics
+    #[command(subcommand)]
+    Topic(TopicVerb),
+    /// List, describe and delete groups; show lag; reset and delete offsets
+    #[command(subcommand)]
+    Group(group::Verb),
+    /// Show and change the configuration of topics, brokers and groups
+    #[command(subcommand)]
+    Config(config::Verb),
+    /// List, describe and abort transactions; list producers
+    #[command(subcommand)]
+    Transaction(transaction::Verb),
+    /// Show cluster health, reassign partitions, elect leaders and manage the controller quorum
+    #[command(subcommand)]
+    Cluster(cluster::Verb),
+    /// Manage SCRAM users and their passwords
+    #[command(subcommand)]
+    User(user::Verb),
+    /// List, add and remove ACLs
+    #[command(subcommand)]
+    Acl(acl::Verb),
+    /// List, set and delete client quotas; show which quotas apply to a client
+    #[command(subcommand)]
+    Quota(quota::Verb),
+    /// Save the connection options of a cluster under a name, for --profile
+    #[command(subcommand)]
+    Profile(profiles::Verb),
+}
+
+#[derive(Subcommand)]
+enum TopicVerb {
+    #[command(flatten)]
+    Manage(topic::Verb),
+    #[command(flatten)]
+    Records(records::Verb),
+}
+
+/// The default timeout of `weir cluster health`, which probes and scripts call.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(12);
+
+#[derive(Args, Clone, Copy, Debug)]
+struct OutputFlags {
+    /// Output format
+    #[arg(long, global = true, value_enum, default_value = "table")]
+    format: Format,
+}
+
+/// The verbs' own subcommands, for `weir`'s command line.
+#[must_use]
+pub fn augment(command: clap::Command) -> clap::Command {
+    // Arguments that are added bring a description of their own, which is not the command's.
+    let keeping_about = |command: clap::Command, add: fn(clap::Command) -> clap::Command| {
+        let about = command.get_about().cloned().unwrap_or_default();
+        add(command).about(about).long_about(None::<&'static str>)
+    };
+    let command = keeping_about(command, Admin::augment_subcommands);
+    let command = ["produce", "consume"].into_iter().fold(command, |command, name| {
+        command.mut_subcommand(name, |verb| keeping_about(verb, Where::augment_args))
+    });
+    let names = ["topic", "group", "config", "transaction", "cluster", "user", "acl", "quota"];
+    names.into_iter().fold(command, |command, name| {
+        command.mut_subcommand(name, |verb| {
+            keeping_about(keeping_about(verb, Where::augment_args), OutputFlags::augment_args)
+        })
+    })
+}
+
+/// Runs the verb if it is one of these.
+#[must_use]
+pub fn run(matches: &clap::ArgMatches) -> Option<ExitCode> {
+    let admin = Admin::from_arg_matches(matches).ok()?;
+    if let Admin::Quota(verb) = &admin
+        && let Err(why) = verb.check()
+    {
+        failed(&why);
+        return Some(ExitCode::from(2));
+    }
+    let done = match admin {
+        Admin::Profile(verb) => profiles::run(verb),
+        admin => {
+            let (_, below) = matches.subcommand()?;
+            let place = Where::from_arg_matches(below).ok()?;
+            let OutputFlags { format } = OutputFlags::from_arg_matches(below).ok()?;
+            Runtime::new(Io::Epoll).map_err(|error| error.to_string()).and_then(|runtime| {
+                let done = runtime.block_on(run_on_cluster(admin, &place, format));
+                done.expect("only a simulated runtime stops")
+            })
+        }
+    };
+    Some(done.map_or_else(|why| failed(&why), |()| ExitCode::SUCCESS))
+}
+
+async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(), String> {
+    let (bootstrap, mut settings) = place.resolve()?;
+    let admin = match admin {
+        // These run for as long as there are records, so the timeout applies to each request.
+        Admin::Records(verb) | Admin::Topic(TopicVerb::Records(verb)) => {
+            return records::run(verb, &bootstrap, settings).await;
+        }
+        admin => admin,
+    };
+    if matches!(admin, Admin::Cluster(cluster::Verb::Health)) {
+        settings.answer_within = place.timeout().or(Some(HEALTH_TIMEOUT));
+    }
+    let deadline = settings.answer_within.map(|timeout| clock::now() + timeout);
+    let mut cluster = Cluster::open_first(&bootstrap, &settings).await?;
+    let done = timer::before(deadline, dispatch(&mut cluster, admin, format)).await;
+    done.unwrap_or_else(|| {
+        Err(format!(
+            "the command did not finish within {:?} (--timeout); a change that it has requested \
+             may still take effect",
+            settings.timeout()
+        ))
+    })
+}
+
+async fn dispatch(cluster: &mut Cluster, admin: Admin, format: Format) -> Result<(), String> {
+    match admin {
+        Admin::Topic(TopicVerb::Manage(verb)) => topic::run(cluster, verb, format).await,
+        Admin::Group(verb) => group::run(cluster, verb, format).await,
+        Admin::Config(verb) => config::run(cluster, verb, format).await,
+        Admin::Transaction(verb) => transaction::run(cluster, verb, format).await,
+        Admin::Cluster(verb) => cluster::run(cluster, verb, format).await,
+        Admin::User(verb) => user::run(cluster, verb, format).await,
+        Admin::Acl(verb) => acl::run(cluster, verb, format).await,
+        Admin::Quota(verb) => quota::run(cluster, verb, format).await,
+        Admin::Records(_) | Admin::Topic(TopicVerb::Records(_)) | Admin::Profile(_) => {
+            unreachable!("the callers run these commands")
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! `weir consume`: prints records, alone or as a member of a consumer group.
+//!
+//! An offset is committed only after its record was written to standard output.
+
+use super::display::put_record;
+use super::flags::ConsumeFlags;
+use super::printer::Printer;
+use super::topic_lookup::brokers_for;
+use crate::failures::{THROTTLED, report};
+use crate::view::{Format, warn};
+use client::{
+    Cluster, GroupMember, OffsetSpec, PartitionRecords, ReadOptions, Settings, TopicReader, within,
+};
+use runtime::clock::{self, Nanos};
+use runtime::process::StopSignals;
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+/// The interval of commits, and of heartbeats while the output is blocked.
+const TICK: Duration = Duration::from_secs(1);
+/// While following, the consumer looks for added partitions at this interval.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+const COMMIT_REJECTED: &str = "the group rebalanced before the last offsets were committed, so \
+                               those records will be delivered again";
+
+struct Consumer {
+    flags: ConsumeFlags,
+    reader: TopicReader,
+    member: Option<GroupMember>,
+    printer: Printer,
+    is_terminal: bool,
+    /// The number of records that `--count` still allows.
+    remaining: u64,
+    /// The offset at which each partition is complete. It is empty while following.
+    ends: BTreeMap<i32, i64>,
+    /// The offset after the last printed record of each assigned partition.
+    printed: BTreeMap<i32, i64>,
+    /// The entry of `printed` that becomes true when the printer finishes.
+    printing: Option<(i32, i64)>,
+    committed: BTreeMap<i32, i64>,
+    commit_at: Nanos,
+    discover_at: Nanos,
+}
+
+pub(super) async fn run(
+    mut flags: ConsumeFlags,
+    bootstrap: &str,
+    settings: &Settings,
+) -> Result<(), String> {
+    let has_layout = !flags.print.is_empty() || flags.key_separator.is_some() || flags.no_newline;
+    if flags.format == Format::Json && has_layout {
+        return Err("--print, --key-separator and --no-newline apply only to --format text".into());
+    }
+    flags.follow |= flags.from_end;
+    flags.partition.sort_unstable();
+    flags.partition.dedup();
+    // A member handles signals to commit and leave. This must precede the start of any thread.
+    let signals = flags.group.as_ref().map(|_| StopSignals::listen()).transpose();
+    let signals = signals.map_err(|error| format!("cannot handle signals: {error}"))?;
+    let opening = Consumer::open(flags, bootstrap, settings);
+    let Some(mut consumer) = until_signal(signals.as_ref(), opening).await.transpose()? else {
+        return Ok(());
+    };
+    let consumed = until_signal(signals.as_ref(), consumer.consume()).await.unwrap_or(Ok(()));
+    let closed = until_signal(signals.as_ref(), consumer.close()).await;
+    consumed.and(closed.unwrap_or_else(|| Err("interrupted during the last commit".to_owned())))
+}
+
+async fn until_signal<T>(
+    signals: Option<&StopSignals>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let Some(signals) = signals else { return Some(work.await) };
+    let signal = async {
+        signals.wait().await;
+        None
+    };
+    runtime::race(signal, async { Some(work.await) }).await
+}
+
+impl Consumer {
+    async fn open(
+        flags: ConsumeFlags,
+        bootstrap: &str,
+        settings: &Settings,
+    ) -> Result<Self, String> {
+        let mut cluster = Cluster::open_first(bootstrap, settings).await?;
+        let brokers = brokers_for(&mut cluster, &flags.topic, false).await?;
+        let options = ReadOptions { read_committed: flags.read_committed, ..Default::default() };
+        Ok(Self {
+            reader: TopicReader::open(&brokers, settings, &flags.topic, options).await?,
+            member: flags
+                .group
+                .as_ref()
+                .map(|group| GroupMember::new(cluster, group, &flags.topic)),
+            printer: Printer::new()?,
+            is_terminal: std::io::stdout().is_terminal(),
+            remaining: flags.count.unwrap_or(u64::MAX),
+            ends: BTreeMap::new(),
+            printed: BTreeMap::new(),
+            printing: None,
+            committed: BTreeMap::new(),
+            commit_at: clock::now() + TICK,
+            discover_at: clock::now() + DISCOVERY_INTERVAL,
+            flags,
+        })
+    }
+
+    async fn consume(&mut self) -> Result<(), String> {
+        if self.member.is_none() {
+            let partitions = match self.flags.partition.is_empty() {
+                true => self.reader.partitions(),
+                false => self.flags.partition.clone(),
+            };
+            let starts = self.start_offsets(&partitions).await?;
+            self.assign(starts).await?;
+        }
+        loop {
+            self.maintain_membership().await?;
+            self.discover_partitions().await?;
+            if !self.flags.follow && self.reader.positions().is_empty() {
+                return Ok(());
+            }
+            let was_throttled = self.reader.was_throttled();
+            let polled = self.reader.poll().await?;
+            if self.reader.was_throttled() && !was_throttled {
+                report(THROTTLED);
+            }
+            for fetched in polled {
+                if fetched.is_out_of_range {
+                    self.reset(fetched.partition).await?;
+                } else if !self.print(fetched).await? || self.remaining == 0 {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Where the flags start these partitions.
+    async fn start_offsets(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, String> {
+        let spec = match self.flags.from_time {
+            Some(time) => OffsetSpec::Time(time),
+            None if self.flags.from_end => OffsetSpec::Latest,
+            None => OffsetSpec::Earliest,
+        };
+        let mut starts = self.reader.offsets(partitions, spec).await?;
+        match self.flags.offset {
+            None => {}
+            Some(offset @ 0..) => starts.values_mut().for_each(|start| *start = offset),
+            Some(before_end) => {
+                let ends = self.reader.offsets(partitions, OffsetSpec::Latest).await?;
+                for (partition, start) in &mut starts {
+                    *start = (*start).max(ends[partition].saturating_add(before_end));
+                }
+            }
+        }
+        Ok(starts)
+    }
+
+    async fn assign(&mut self, starts: BTreeMap<i32, i64>) -> Result<(), String> {
+        if !self.flags.follow {
+            let partitions: Vec<i32> = starts.keys().copied().collect();
+            self.ends.extend(self.reader.offsets(&partitions, OffsetSpec::Latest).await?);
+        }
+        for (partition, offset) in starts {
+            self.printed.insert(partition, offset);
+            // An offset beyond the end is fetched once, so that the broker validates it.
+            if self.ends.get(&partition) != Some(&offset) {
+                self.reader.seek(partition, offset);
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves a position that is outside the log to the nearest end of the log. A group starts
+    /// again as it would without a committed offset, because the topic may have been recreated.
+    async fn reset(&mut self, partition: i32) -> Result<(), String> {
+        let offset = self.printed[&partition];
+        let start = self.reader.offsets(&[partition], OffsetSpec::Earliest).await?[&partition];
+        let end = self.reader.offsets(&[partition], OffsetSpec::Latest).await?[&partition];
+        let restarts = offset < start || self.member.is_some() && !self.flags.from_end;
+        let next = if restarts { start } else { end };
+        warn(&format!(
+            "offset {offset} is outside partition {}-{partition}, which starts at {start} and ends \
+             at {end}; continuing at {next}",
+            self.flags.topic
+        ));
+        self.assign(BTreeMap::from([(partition, next)])).await
+    }
+
+    /// Returns false if standard output accepts no more.
+    async fn print(&mut self, fetched: PartitionRecords) -> Result<bool, String> {
+        let partition = fetched.partition;
+        let end = self.ends.get(&partition).copied().unwrap_or(i64::MAX);
+        let mut next = fetched.next_offset.min(end).max(self.printed[&partition]);
+        if next >= end {
+            self.reader.unassign(partition);
+        }
+        let mut out = Vec::new();
+        for record in fetched.records.iter().take_while(|record| record.offset < end) {
+            put_record(&mut out, &self.flags, self.is_terminal, partition, record);
+            self.remaining -= 1;
+            if self.remaining == 0 {
+                next = record.offset.saturating_add(1);
+                break;
+            }
+        }
+        if out.is_empty() {
+            self.printed.insert(partition, next);
+            return Ok(true);
+        }
+        self.printer.start(out);
+        self.printing = Some((partition, next));
+        loop {
+            if let Some(is_written) = self.await_printer().await {
+                return Ok(is_written);
+            }
+            if let Some(member) = &mut self.member {
+                member.heartbeat().await?;
+            }
+        }
+    }
+
+    /// Whether the pending output was written, or `None` if it is still blocked after one tick.
+    async fn await_printer(&mut self) -> Option<bool> {
+        let is_written = within(TICK, self.printer.finished()).await?;
+        self.printed.extend(self.printing.take().filter(|_| is_written));
+        Some(is_written)
+    }
+
+    async fn discover_partitions(&mut self) -> Result<(), String> {
+        let reads_all = self.member.is_none() && self.flags.partition.is_empty();
+        if !(reads_all && self.flags.follow) || clock::now() < self.discover_at {
+            return Ok(());
+        }
+        // If this fails, the next interval repeats it.
+        let _ = self.reader.refresh().await;
+        self.discover_at = clock::now() + DISCOVERY_INTERVAL;
+        let mut added = self.reader.partitions();
+        added.retain(|partition| !self.printed.contains_key(partition));
+        let starts = self.reader.offsets(&added, OffsetSpec::Earliest).await?;
+        self.assign(starts).await
+    }
+
+    async fn maintain_membership(&mut self) -> Result<(), String> {
+        let Some(member) = &mut self.member else { return Ok(()) };
+        member.heartbeat().await?;
+        if (member.must_join() || clock::now() >= self.commit_at) && !self.commit().await? {
+            warn(COMMIT_REJECTED);
+        }
+        let Some(member) = self.member.as_mut().filter(|member| member.must_join()) else {
+            return Ok(());
+        };
+        for partition in std::mem::take(&mut self.printed).into_keys() {
+            self.reader.unassign(partition);
+        }
+        self.committed.clear();
+        let partitions = member.join().await?;
+        if partitions.is_empty() {
+            warn("the group assigned all partitions to other members");
+            return Ok(());
+        }
+        let committed = member.committed(&partitions).await?;
+        if partitions.iter().any(|partition| !self.reader.partitions().contains(partition)) {
+            self.reader.refresh().await?;
+        }
+        let mut starts = self.start_offsets(&partitions).await?;
+        starts.extend(&committed);
+        self.assign(starts).await?;
+        self.committed = committed;
+        Ok(())
+    }
+
+    /// Returns false if the group has rejected the commit because of a rebalance.
+    async fn commit(&mut self) -> Result<bool, String> {
+        self.commit_at = clock::now() + TICK;
+        let Some(member) = &mut self.member else { return Ok(true) };
+        if self.printed.is_empty() || self.printed == self.committed {
+            return Ok(true);
+        }
+        let is_committed = member.commit(&self.printed).await?;
+        if is_committed {
+            self.committed.clone_from(&self.printed);
+        }
+        Ok(is_committed)
+    }
+
+    async fn close(&mut self) -> Result<(), String> {
+        if self.printing.is_some() {
+            self.await_printer().await;
+        }
+        let committed = self.commit().await;
+        if let Some(member) = &mut self.member {
+            member.leave().await;
+        }
+        if committed? { Ok(()) } else { Err(COMMIT_REJECTED.to_owned()) }
+    }
+}

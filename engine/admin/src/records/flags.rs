@@ -1,0 +1,136 @@
+//! The flags of `weir produce` and `weir consume`.
+
+use crate::flags::pair;
+use crate::units;
+use crate::view::Format;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{ArgGroup, Args, ValueEnum, value_parser};
+use client::Acks;
+use model::Compression;
+use std::path::PathBuf;
+
+#[derive(Args, Clone)]
+pub(crate) struct ProduceFlags {
+    /// Topic name
+    pub(super) topic: String,
+    /// Read this file instead of standard input
+    #[arg(long, value_name = "FILE")]
+    pub(super) file: Option<PathBuf>,
+    /// Input format; json is one object for each line, as `weir consume` prints it
+    #[arg(long, default_value = "text", value_parser = record_format())]
+    pub(super) format: Format,
+    /// Write the whole input as the value of one record
+    #[arg(long, conflicts_with = "key_separator")]
+    pub(super) whole: bool,
+    /// Key of every record; in JSON, of every record without a key field
+    #[arg(long, short, conflicts_with = "key_separator")]
+    pub(super) key: Option<String>,
+    /// Split each line into key and value at the first occurrence of this text; `\t` is a tab
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = separator)]
+    pub(super) key_separator: Option<String>,
+    /// Add this header to every record; may be repeated
+    #[arg(long, short = 'H', value_name = "NAME=VALUE", value_parser = pair)]
+    pub(super) header: Vec<(String, String)>,
+    /// Write all records to this partition (default: the murmur2 hash of the key, as in the Java
+    /// client)
+    #[arg(long, short, value_parser = value_parser!(i32).range(0..))]
+    pub(super) partition: Option<i32>,
+    /// Ignore the partition field of JSON input, and select partitions by key
+    #[arg(long, conflicts_with = "partition")]
+    pub(super) repartition: bool,
+    /// Acknowledgements to wait for; only `all` rules out duplicates from retries
+    #[arg(long, default_value = "all", allow_negative_numbers = true, value_parser = acks())]
+    pub(super) acks: Acks,
+    /// Compression codec
+    #[arg(long, short = 'z', value_name = "CODEC", default_value = "none", value_parser = codec())]
+    pub(super) compression: Compression,
+}
+
+#[derive(Args, Clone)]
+#[command(group(ArgGroup::new("start")))]
+pub(crate) struct ConsumeFlags {
+    /// Topic name
+    pub(super) topic: String,
+    /// Read only these partitions (default: all)
+    #[arg(long, short, value_name = "N[,...]", value_delimiter = ',')]
+    pub(super) partition: Vec<i32>,
+    /// Start at the earliest offset, which is the default; a group's committed offsets come first
+    #[arg(long, group = "start")]
+    pub(super) from_beginning: bool,
+    /// Start at the latest offset and follow; a group's committed offsets come first
+    #[arg(long, group = "start")]
+    pub(super) from_end: bool,
+    /// Start each partition at this offset; -N starts N offsets before its end
+    #[arg(long, short, group = "start", allow_negative_numbers = true)]
+    pub(super) offset: Option<i64>,
+    /// Start at the first record at or after this time: 2026-01-31T12:00:00Z, milliseconds since
+    /// 1970, or a duration before now such as 15m
+    #[arg(long, group = "start", value_name = "TIME", value_parser = units::time)]
+    pub(super) from_time: Option<i64>,
+    /// Wait for new records instead of exiting at the end
+    #[arg(long, short)]
+    pub(super) follow: bool,
+    /// Exit after this number of records
+    #[arg(
+        long,
+        short = 'n',
+        visible_alias = "max-messages",
+        value_name = "N",
+        value_parser = value_parser!(u64).range(1..)
+    )]
+    pub(super) count: Option<u64>,
+    /// Join this consumer group, share the partitions with its members, and commit what is printed
+    #[arg(long, short, conflicts_with_all = ["partition", "offset", "from_time"])]
+    pub(super) group: Option<String>,
+    /// Skip aborted transactions, and read no further than the first open one
+    #[arg(long)]
+    pub(super) read_committed: bool,
+    /// Output format; json is one object for each line, and preserves binary data and nulls
+    #[arg(long, default_value = "text", value_parser = record_format())]
+    pub(super) format: Format,
+    /// Print these fields before each value, separated by tabs
+    #[arg(long, value_name = "FIELD[,...]", value_enum, value_delimiter = ',')]
+    pub(super) print: Vec<Field>,
+    /// Print the key and this text before each value; `\t` is a tab
+    #[arg(long, short = 'K', value_name = "TEXT", value_parser = separator)]
+    pub(super) key_separator: Option<String>,
+    /// Print no newline after each value
+    #[arg(long)]
+    pub(super) no_newline: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Field {
+    Partition,
+    Offset,
+    Timestamp,
+    Key,
+    Headers,
+}
+
+/// It yields a [`Format`], because `weir topic` shares the value of `--format` with its subcommands.
+fn record_format() -> impl TypedValueParser<Value = Format> {
+    PossibleValuesParser::new(["text", "json"])
+        .map(|name| if name == "json" { Format::Json } else { Format::Table })
+}
+
+fn acks() -> impl TypedValueParser<Value = Acks> {
+    let values = [PossibleValue::new("all").alias("-1"), "1".into(), "0".into()];
+    PossibleValuesParser::new(values).map(|name| match name.as_str() {
+        "0" => Acks::None,
+        "1" => Acks::Leader,
+        _ => Acks::All,
+    })
+}
+
+fn codec() -> impl TypedValueParser<Value = Compression> {
+    PossibleValuesParser::new(Compression::ALL.map(Compression::name))
+        .map(|name| Compression::from_name(&name).expect("the parser accepts only these names"))
+}
+
+fn separator(text: &str) -> Result<String, String> {
+    match text.is_empty() || text.contains('\n') {
+        true => Err("the separator must not be empty or contain a newline".to_owned()),
+        false => Ok(text.replace("\\t", "\t")),
+    }
+}

@@ -1,0 +1,105 @@
+//! Reads and parses the input of `weir produce` on a thread of its own.
+//!
+//! The thread passes on what it has before each read that may block. A typed line is therefore sent
+//! at once, while the lines of a file accumulate during the previous request.
+
+use super::flags::ProduceFlags;
+use super::json;
+use crate::view::Format;
+use client::NewRecord;
+use runtime::{clock, thread};
+use std::io::{BufRead, BufReader, Read};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+const READ_BYTES: usize = 64 * 1024;
+const CHUNKS_QUEUED_MAX: usize = 16;
+/// It bounds the memory for an input without newlines, and fits `socket.request.max.bytes`.
+const LINE_BYTES_MAX: usize = 96 * 1024 * 1024;
+
+/// The number of a line, and its record or the reason why it has none.
+pub(super) type Line = (u64, Result<NewRecord, String>);
+/// Consecutive lines, or the reason why the input cannot be read any further.
+pub(super) type Chunk = Result<Vec<Line>, String>;
+
+/// Opens the input and starts to read it. The channel closes at the end of the input.
+pub(super) fn start(flags: &ProduceFlags) -> Result<Receiver<Chunk>, String> {
+    let (name, source): (String, Box<dyn Read + Send>) = match &flags.file {
+        None => ("standard input".to_owned(), Box::new(std::io::stdin())),
+        Some(path) => {
+            let file = std::fs::OpenOptions::new().read(true).open(path);
+            let file = file.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            (path.display().to_string(), Box::new(file))
+        }
+    };
+    let (sender, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
+    let flags = flags.clone();
+    let read = move || {
+        let mut lines = Vec::new();
+        let result = read_all(source, &flags, &mut lines, &sender);
+        let _ = sender.send(Ok(lines));
+        if let Err(why) = result {
+            let _ = sender.send(Err(format!("cannot read {name}: {why}")));
+        }
+    };
+    thread::spawn("input", None, read).map_err(|error| error.to_string())?;
+    Ok(receiver)
+}
+
+fn read_all(
+    source: impl Read,
+    flags: &ProduceFlags,
+    lines: &mut Vec<Line>,
+    sender: &SyncSender<Chunk>,
+) -> Result<(), String> {
+    let mut source = BufReader::with_capacity(READ_BYTES, source);
+    let mut line = Vec::new();
+    for number in 1.. {
+        line.clear();
+        let mut limited = source.by_ref().take(LINE_BYTES_MAX as u64 + 1);
+        let read = match flags.whole {
+            true => limited.read_to_end(&mut line),
+            false => limited.read_until(b'\n', &mut line),
+        };
+        if read.map_err(|error| error.to_string())? > LINE_BYTES_MAX {
+            return Err(format!("record {number} is larger than {} MiB", LINE_BYTES_MAX >> 20));
+        }
+        if flags.whole {
+            lines.push((number, parse(&line, flags)));
+            break;
+        }
+        let is_last = line.pop_if(|last| *last == b'\n').is_none();
+        let is_blank_json = flags.format == Format::Json && line.trim_ascii().is_empty();
+        if !(is_blank_json || is_last && line.is_empty()) {
+            lines.push((number, parse(&line, flags)));
+        }
+        let may_block = !source.buffer().contains(&b'\n');
+        if is_last || may_block && sender.send(Ok(std::mem::take(lines))).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn parse(line: &[u8], flags: &ProduceFlags) -> Result<NewRecord, String> {
+    let header =
+        |(name, value): &(String, String)| (name.clone(), Some(value.clone().into_bytes()));
+    let mut record = NewRecord {
+        partition: None,
+        timestamp_ms: clock::unix_ms(),
+        key: flags.key.clone().map(String::into_bytes),
+        value: None,
+        headers: flags.header.iter().map(header).collect(),
+    };
+    if flags.format == Format::Json {
+        record = json::decode(line, record)?;
+    } else if let Some(separator) = &flags.key_separator {
+        let at = line.windows(separator.len()).position(|window| window == separator.as_bytes());
+        let at = at.ok_or_else(|| format!("the key separator {separator:?} is missing"))?;
+        record.key = Some(line[..at].to_vec());
+        record.value = Some(line[at + separator.len()..].to_vec());
+    } else {
+        record.value = Some(line.to_vec());
+    }
+    record.partition = flags.partition.or(record.partition.filter(|_| !flags.repartition));
+    Ok(record)
+}

@@ -1,0 +1,59 @@
+//! Checks that a topic exists before records are read or written.
+
+use crate::failures::refused;
+use crate::view::warn;
+use client::Cluster;
+use model::ErrorCode;
+use runtime::{clock, timer};
+use std::time::Duration;
+use wire::messages::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
+
+/// A broker reports a topic as unknown until it has applied the topic's creation.
+const CREATION_WAIT: Duration = Duration::from_secs(5);
+const PROPAGATION_WAIT: Duration = Duration::from_millis(500);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Returns brokers that know the topic, as HOST:PORT[,...]. With `may_create`, a broker that has
+/// `auto.create.topics.enable` creates a missing topic, as it does for any producer.
+pub(super) async fn brokers_for(
+    cluster: &mut Cluster,
+    topic: &str,
+    may_create: bool,
+) -> Result<String, String> {
+    let name = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
+    let mut request = MetadataRequest {
+        topics: Some(vec![name]),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    let started = clock::now();
+    loop {
+        let response: MetadataResponse = cluster.ask(&request).await?;
+        let found = response.topics.first().ok_or("the broker returned no result for the topic")?;
+        let error = ErrorCode::from_code(found.error_code);
+        let wait = match error {
+            ErrorCode::None => break,
+            ErrorCode::UnknownTopicOrPartition if may_create => CREATION_WAIT,
+            ErrorCode::UnknownTopicOrPartition => PROPAGATION_WAIT,
+            _ if error.is_retriable() => cluster.settings().timeout(),
+            _ => Duration::ZERO,
+        };
+        if clock::now() >= started + wait {
+            return Err(match error {
+                ErrorCode::UnknownTopicOrPartition => {
+                    format!("topic {topic} does not exist; create it with `weir topic create`")
+                }
+                _ => refused(&format!("topic {topic}"), found.error_code, None),
+            });
+        }
+        request.allow_auto_topic_creation |=
+            may_create && error == ErrorCode::UnknownTopicOrPartition;
+        timer::sleep(RETRY_AFTER).await;
+    }
+    if request.allow_auto_topic_creation {
+        warn(&format!("topic {topic} did not exist, so the broker created it with its defaults"));
+    }
+    let mut brokers = vec![cluster.any_address().await?];
+    brokers.extend(cluster.nodes().iter().map(|node| node.address.clone()));
+    Ok(brokers.join(","))
+}

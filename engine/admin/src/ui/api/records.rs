@@ -1,0 +1,214 @@
+//! `/api/records` and `/api/export`, which take the same query.
+
+use super::commands::{command, quoted};
+use super::fields::offset;
+use super::topics;
+use crate::records::json::encode;
+use crate::ui::http::{Failure, Request, Response, Status};
+use crate::ui::scan::{self, Page, Query, Start};
+use crate::ui::state::Console;
+use client::ConsumedRecord;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+const PARAMETERS: [&str; 9] =
+    ["topic", "partition", "from", "offset", "time", "search", "isolation", "limit", "cursor"];
+const SCANS_AT_ONCE: usize = 4;
+const PAGE_RECORDS: usize = 50;
+const PAGE_RECORDS_MAX: usize = 500;
+const EXPORT_RECORDS: usize = 10_000;
+const EXPORT_RECORDS_MAX: usize = 100_000;
+/// The page gets at most this much of each record. An export has all of it.
+const VALUE_BYTES: usize = 16 * 1024;
+const KEY_BYTES: usize = 1024;
+const HEADERS: usize = 32;
+
+pub(super) async fn page(console: &Console, request: &Request) -> Result<Value, Failure> {
+    let (query, mut errors) = parse(console, request, PAGE_RECORDS, PAGE_RECORDS_MAX)?;
+    let page = read(console, &query).await?;
+    errors.extend(page.error);
+    let cursor: Vec<String> = page.cursor.iter().map(|(at, next)| format!("{at}:{next}")).collect();
+    let records = page.records.iter().map(|(partition, record)| preview(*partition, record));
+    Ok(json!({
+        "records": records.collect::<Value>(),
+        "cursor": cursor.join(","),
+        "stopped": page.stopped,
+        "skipped": page.has_skipped,
+        "scanned_records": page.scanned_records,
+        "errors": errors,
+        "commands": [consume_command(console, request, &query)],
+    }))
+}
+
+pub(super) async fn export(console: &Console, request: &Request) -> Result<Response, Failure> {
+    let (query, errors) = parse(console, request, EXPORT_RECORDS, EXPORT_RECORDS_MAX)?;
+    let page = read(console, &query).await?;
+    let stopped = match page.stopped {
+        _ if !errors.is_empty() || page.error.is_some() => "error",
+        "end" if page.has_skipped => "limit",
+        stopped => stopped,
+    };
+    let mut response = Response::new(Status::Ok, "application/x-ndjson", String::new());
+    response.headers = vec![
+        ("Content-Disposition", "attachment; filename=records.jsonl".to_owned()),
+        ("Weir-Records", page.records.len().to_string()),
+        ("Weir-Stopped", stopped.to_owned()),
+    ];
+    for (partition, record) in page.records {
+        let _ = writeln!(response.body, "{}", encode(&query.topic, partition, &record));
+    }
+    Ok(response)
+}
+
+async fn read(console: &Console, query: &Query) -> Result<Page, Failure> {
+    if console.scans.get() >= SCANS_AT_ONCE {
+        let why = "Too many requests are reading records. Try again in a few seconds.";
+        return Err(Failure::new(Status::TooManyRequests, why));
+    }
+    console.scans.update(|scans| scans + 1);
+    let page = scan::read(&console.servers(), &console.settings, query).await;
+    console.scans.update(|scans| scans - 1);
+    page.map_err(Failure::of_cluster)
+}
+
+/// The query, and a sentence about the partitions that it leaves out because they are unavailable.
+fn parse(
+    console: &Console,
+    request: &Request,
+    default_limit: usize,
+    limit_max: usize,
+) -> Result<(Query, Vec<String>), Failure> {
+    request.allow_only(&PARAMETERS)?;
+    let has = |name| request.parameter(name).is_some();
+    let start = match (request.parameter("from"), has("offset"), has("time")) {
+        (None | Some("end"), false, false) => Start::End,
+        (Some("start"), false, false) => Start::Beginning,
+        (None | Some("offset"), _, false) => Start::Offset(request.number("offset")?),
+        (None | Some("time"), false, _) => Start::Time(request.number("time")?),
+        _ => {
+            let why = "Use from=end, from=start, from=offset with offset, or from=time with time.";
+            return Err(Failure::bad_request(why));
+        }
+    };
+    let read_committed = match request.parameter("isolation") {
+        None | Some("read_committed") => true,
+        Some("read_uncommitted") => false,
+        _ => {
+            return Err(Failure::bad_request(
+                "The isolation is read_committed or read_uncommitted.",
+            ));
+        }
+    };
+    let limit = if has("limit") { request.number("limit")? } else { default_limit };
+    if !(1..=limit_max).contains(&limit) {
+        return Err(Failure::bad_request(format!("The limit must be from 1 to {limit_max}.")));
+    }
+    let cursor = cursor(request.parameter("cursor").unwrap_or_default()).ok_or_else(|| {
+        Failure::bad_request("The cursor must be that of an earlier response, such as 0:12,1:7.")
+    })?;
+    let only = has("partition").then(|| request.number("partition")).transpose()?;
+    let topic = request.required("topic")?.to_owned();
+    let (partitions, errors) = readable_partitions(console, &topic, only)?;
+    let search = request.parameter("search").filter(|text| !text.is_empty()).map(str::to_lowercase);
+    Ok((Query { topic, partitions, start, cursor, search, limit, read_committed }, errors))
+}
+
+fn cursor(text: &str) -> Option<BTreeMap<i32, i64>> {
+    let position = |pair: &str| {
+        let (partition, offset) = pair.split_once(':')?;
+        Some((partition.parse().ok()?, offset.parse().ok()?))
+    };
+    text.split(',').filter(|pair| !pair.is_empty()).map(position).collect()
+}
+
+/// One unavailable partition must not keep the others from being read.
+fn readable_partitions(
+    console: &Console,
+    name: &str,
+    only: Option<i32>,
+) -> Result<(Vec<i32>, Vec<String>), Failure> {
+    if let Some(why) = &*console.error.borrow() {
+        return Err(Failure::of_cluster(format!("The cluster is unreachable: {why}.")));
+    }
+    let snapshot = console.latest();
+    let partitions = &topics::find(&snapshot, name)?.partitions;
+    if let Some(index) = only.filter(|index| !partitions.contains_key(index)) {
+        let why = format!("The topic has no partition {index}.");
+        return Err(Failure::new(Status::NotFound, why));
+    }
+    let selected = partitions.keys().filter(|index| only.is_none_or(|only| only == **index));
+    let (readable, unavailable): (Vec<i32>, Vec<i32>) =
+        selected.partition(|index| partitions[*index].end.is_some());
+    let error = (!unavailable.is_empty())
+        .then(|| format!("No leader responds for these partitions: {unavailable:?}."));
+    Ok((readable, error.into_iter().collect()))
+}
+
+fn preview(partition: i32, record: &ConsumedRecord) -> Value {
+    let headers = record.headers.iter().take(HEADERS).map(|(key, value)| {
+        let key = &key[..key.floor_char_boundary(KEY_BYTES)];
+        json!({ "key": key, "value": payload(value.as_deref(), KEY_BYTES) })
+    });
+    json!({
+        "partition": partition,
+        "offset": offset(Some(record.offset)),
+        "timestamp_ms": record.timestamp_ms,
+        "key": payload(record.key.as_deref(), KEY_BYTES),
+        "value": payload(record.value.as_deref(), VALUE_BYTES),
+        "headers": headers.collect::<Value>(),
+        "header_count": record.headers.len(),
+    })
+}
+
+/// The start of the bytes: as `text` if they are UTF-8 without NUL, and otherwise as `hex`.
+fn payload(bytes: Option<&[u8]>, bytes_max: usize) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    let mut payload = json!({ "bytes": bytes.len(), "truncated": bytes.len() > bytes_max });
+    match str::from_utf8(bytes).ok().filter(|text| !text.contains('\0')) {
+        Some(text) => payload["text"] = json!(text[..text.floor_char_boundary(bytes_max)]),
+        None => {
+            let hex: String =
+                bytes.iter().take(bytes_max).map(|byte| format!("{byte:02x}")).collect();
+            payload["hex"] = json!(hex);
+        }
+    }
+    payload
+}
+
+/// `weir consume` has no search, so `grep` filters its output.
+fn consume_command(console: &Console, request: &Request, query: &Query) -> String {
+    let mut flags = match query.start {
+        Start::End => format!("--offset -{}", query.newest_per_partition()),
+        Start::Beginning => "--from-beginning".to_owned(),
+        Start::Offset(offset) => format!("--offset {offset}"),
+        Start::Time(ms) => format!("--from-time {ms}"),
+    };
+    if let Ok(partition) = request.number::<i32>("partition") {
+        let _ = write!(flags, " --partition {partition}");
+    }
+    if query.read_committed {
+        flags += " --read-committed";
+    }
+    let line = format!("consume {flags} --format json");
+    let consume = command(console, &line.split(' ').collect::<Vec<_>>(), &[&query.topic]);
+    match &query.search {
+        Some(text) => format!("{consume} | grep -iF -e {}", quoted(text)),
+        None => consume,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn payloads_are_truncated_between_characters_and_binary_ones_are_hex() {
+        let text = json!({ "bytes": 5, "truncated": true, "text": "aé" });
+        assert_eq!(payload(Some("aéé".as_bytes()), 4), text);
+        let binary = json!({ "bytes": 3, "truncated": true, "hex": "61ff" });
+        assert_eq!(payload(Some(b"a\xff\x00"), 2), binary);
+        assert_eq!(payload(Some(b""), 2), json!({ "bytes": 0, "truncated": false, "text": "" }));
+        assert_eq!(payload(None, 2), Value::Null);
+    }
+}

@@ -1,0 +1,215 @@
+//! Parses durations, sizes and points in time as an operator types them.
+
+use model::calendar::days_of;
+use runtime::clock;
+use std::time::Duration;
+
+const DURATION_UNITS: [(&str, u64); 7] = [
+    ("ms", 1),
+    ("s", 1_000),
+    ("m", 60_000),
+    ("min", 60_000),
+    ("h", 3_600_000),
+    ("d", 86_400_000),
+    ("w", 604_800_000),
+];
+/// `K`, `M` and `G` are missing on purpose: tools disagree on whether they are powers of two.
+const SIZE_UNITS: [(&str, u64); 9] = [
+    ("b", 1),
+    ("kb", 1_000),
+    ("mb", 1_000_000),
+    ("gb", 1_000_000_000),
+    ("tb", 1_000_000_000_000),
+    ("kib", 1 << 10),
+    ("mib", 1 << 20),
+    ("gib", 1 << 30),
+    ("tib", 1 << 40),
+];
+const DURATION_EXPECTED: &str = "expected a duration such as 500ms, 30s, 5m, 1h30m or 7d";
+const SIZE_EXPECTED: &str = "expected a size such as 4096, 512KiB, 100MB or 1GiB";
+
+/// The sum of terms such as `1h` and `1.5m`, if it is a whole number that fits Kafka's `long`.
+fn sum_of_terms(text: &str, units: &[(&str, u64)]) -> Option<i64> {
+    let (mut rest, mut sum) = (text.trim(), None::<i64>);
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|c: char| c.is_ascii_alphabetic())?);
+        let unit_end = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
+        let (_, factor) = units.iter().find(|(unit, _)| *unit == &after[..unit_end])?;
+        let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+        let digits = format!("{whole}{fraction}");
+        digits.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+        let scaled = digits.parse::<u128>().ok()?.checked_mul(u128::from(*factor))?;
+        let divisor = 10u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+        scaled.is_multiple_of(divisor).then_some(())?;
+        sum = Some(sum.unwrap_or(0).checked_add(i64::try_from(scaled / divisor).ok()?)?);
+        rest = &after[unit_end..];
+    }
+    sum
+}
+
+/// Milliseconds, as a plain number or with units.
+pub(super) fn milliseconds(text: &str) -> Result<i64, String> {
+    let ms = text.parse().ok().or_else(|| sum_of_terms(text, &DURATION_UNITS));
+    ms.ok_or_else(|| DURATION_EXPECTED.to_owned())
+}
+
+/// A timeout. A plain number means seconds.
+pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
+    let ms = sum_of_terms(text, &DURATION_UNITS)
+        .or_else(|| sum_of_terms(&format!("{text}s"), &DURATION_UNITS))
+        .ok_or(DURATION_EXPECTED)?;
+    if !(1..=365 * 86_400_000).contains(&ms) {
+        return Err("expected a duration from 1ms to 365d".to_owned());
+    }
+    Ok(Duration::from_millis(ms.unsigned_abs()))
+}
+
+/// A positive number of bytes, plain or with a unit.
+pub(super) fn bytes(text: &str) -> Result<u64, String> {
+    let with_unit = || sum_of_terms(&text.to_ascii_lowercase(), &SIZE_UNITS).map(i64::unsigned_abs);
+    let bytes = text.parse().ok().or_else(with_unit);
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| SIZE_EXPECTED.to_owned())
+}
+
+/// Bytes per second, with an optional `/s`.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    bytes(text.strip_suffix("/s").unwrap_or(text))
+}
+
+/// Converts a value with a unit into the plain number that a broker expects. The setting's name
+/// selects the unit. All other values pass through unchanged, and the broker validates them.
+pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
+    let has_unit = value.starts_with(|c: char| c.is_ascii_digit())
+        && value.ends_with(|c: char| c.is_ascii_alphabetic());
+    let invalid = |why: &str| format!("{name}={value}: {why}");
+    let unit_ms = match name.rsplit('.').next() {
+        _ if !has_unit => return Ok(value.to_owned()),
+        Some("ms") => 1,
+        Some("seconds") => 1_000,
+        Some("minutes") => 60_000,
+        Some("hours") => 3_600_000,
+        _ if name.ends_with(".size")
+            || name.ends_with(".throttled.rate")
+            || name.contains(".bytes") =>
+        {
+            let size = value.strip_suffix("/s").unwrap_or(value).to_ascii_lowercase();
+            let bytes = sum_of_terms(&size, &SIZE_UNITS).ok_or_else(|| invalid(SIZE_EXPECTED))?;
+            return Ok(bytes.to_string());
+        }
+        _ => return Ok(value.to_owned()),
+    };
+    let ms = sum_of_terms(value, &DURATION_UNITS).ok_or_else(|| invalid(DURATION_EXPECTED))?;
+    if ms % unit_ms != 0 {
+        return Err(invalid("the duration is not a whole number of the setting's unit"));
+    }
+    Ok((ms / unit_ms).to_string())
+}
+
+/// Milliseconds since the Unix epoch. The text is such a number, an RFC 3339 time (UTC without a
+/// zone), a date, or a duration that counts back from now.
+pub(super) fn time(text: &str) -> Result<i64, String> {
+    let ago = || sum_of_terms(text, &DURATION_UNITS).map(|ms| (clock::unix_ms() - ms).max(0));
+    text.parse().ok().or_else(|| calendar_time(text)).or_else(ago).ok_or_else(|| {
+        "expected 2026-01-31T12:00:00Z, 2026-01-31, milliseconds since 1970, or a duration before \
+         now such as 15m"
+            .to_owned()
+    })
+}
+
+fn calendar_time(text: &str) -> Option<i64> {
+    let numbers = |text: &str, by: char| -> Option<Vec<i64>> {
+        text.split(by).map(|part| part.parse::<u32>().ok().map(i64::from)).collect()
+    };
+    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
+    let (clock, zone) = clock.split_at(clock.find(['Z', '+', '-']).unwrap_or(clock.len()));
+    let zone_minutes = match (zone, zone.get(1..).and_then(|zone| numbers(zone, ':')).as_deref()) {
+        ("" | "Z", _) => 0,
+        (_, Some(&[hours @ 0..24, minutes @ 0..60])) if !zone.starts_with('Z') => {
+            (hours * 60 + minutes) * if zone.starts_with('-') { -1 } else { 1 }
+        }
+        _ => return None,
+    };
+    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
+    fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
+    let ms: i64 = format!("{fraction:0<3}")[..3].parse().ok()?;
+    let [year, month, day] = numbers(date, '-')?[..] else { return None };
+    let (minutes, second) = match numbers(clock, ':')?[..] {
+        [hour @ 0..24, minute @ 0..60] => (hour * 60 + minute, 0),
+        [hour @ 0..24, minute @ 0..60, second @ 0..61] => (hour * 60 + minute, second),
+        _ => return None,
+    };
+    Some((days_of(year, month, day)? * 1440 + minutes - zone_minutes) * 60_000 + second * 1000 + ms)
+}
+
+/// A size for people, in decimal units.
+pub fn display_bytes(bytes: i64) -> String {
+    let units = [(1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
+    match units.into_iter().find(|(factor, _)| bytes as f64 >= *factor) {
+        Some((factor, unit)) => format!("{:.1} {unit}", bytes as f64 / factor),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// A duration for people, in its two largest units.
+pub fn display_seconds(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        3600..86_400 => format!("{}h{}m", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_setting_selects_its_unit() {
+        for (name, value, expected) in [
+            ("retention.ms", "7d", "604800000"),
+            ("retention.ms", "1h30m", "5400000"),
+            ("retention.ms", "-1", "-1"),
+            ("log.retention.hours", "2d", "48"),
+            ("retention.bytes", "1.5GiB", "1610612736"),
+            ("max.message.bytes", "2 MB", "2000000"),
+            ("leader.replication.throttled.rate", "10MB/s", "10000000"),
+            ("ssl.key.password", "7d", "7d"),
+        ] {
+            assert_eq!(setting_value(name, value).as_deref(), Ok(expected), "{name}={value}");
+        }
+        for (name, value) in [
+            ("retention.ms", "1GiB"),
+            ("retention.ms", "1M"),
+            ("retention.ms", "0.5ms"),
+            ("retention.ms", "99999999999999w"),
+            ("retention.ms", "1h-5m"),
+            ("retention.bytes", "1G"),
+            ("log.retention.hours", "90m"),
+        ] {
+            assert!(setting_value(name, value).is_err(), "{name}={value}");
+        }
+    }
+
+    #[test]
+    fn a_timeout_without_a_unit_is_in_seconds() {
+        assert_eq!(timeout("2.5"), Ok(Duration::from_millis(2500)));
+        assert_eq!(timeout("2m"), Ok(Duration::from_secs(120)));
+        assert!(["0", "", "-1", "soon", "1000w"].iter().all(|text| timeout(text).is_err()));
+    }
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        assert_eq!(time("1700000000000"), Ok(1_700_000_000_000));
+        assert_eq!(time("2023-11-14T22:13:20Z"), Ok(1_700_000_000_000));
+        assert_eq!(time("2023-11-14T23:43:20+01:30"), Ok(1_700_000_000_000));
+        assert_eq!(time("2023-11-14T22:13:20.5"), Ok(1_700_000_000_500));
+        assert_eq!(time("1970-01-02"), Ok(86_400_000));
+        assert!(time("1h").unwrap() <= clock::unix_ms() - 3_600_000);
+        for wrong in
+            ["yesterday", "2023-13-01", "2023-11-14T25:00:00Z", "2023-11", "2023-11-14T22:13:20.ää"]
+        {
+            assert!(time(wrong).is_err(), "{wrong}");
+        }
+    }
+}
