@@ -42,7 +42,7 @@ struct Mutant {
 
 /// What the names of the rigs' main tests have in common.
 pub(crate) const RIG_TESTS: &str = "guarantees";
-const LIST: &str = "engine/sim/mutants.toml";
+const LIST: &str = "engine/testing/sim/mutants.toml";
 
 /// A budget allows one mutant per this much time: the average of a rebuild and a run.
 const TIME_PER_MUTANT: Duration = Duration::from_secs(20);

@@ -10,7 +10,7 @@ use std::fs;
 /// The crates that each crate may depend on. Change docs/internals/architecture.md with this table.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/model", &[]),
-    ("engine/transcript", &[]),
+    ("engine/testing/transcript", &[]),
     ("engine/testing/testkit", &[]),
     ("engine/runtime", &[]),
     ("engine/wire", &["model"]),
@@ -83,9 +83,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "admin",
         ],
     ),
-    ("engine/sim", &["model", "runtime", "storage", "partition", "coordinator", "wire"]),
+    ("engine/testing/sim", &["model", "runtime", "storage", "partition", "coordinator", "wire"]),
     (
-        "engine/sim_cluster",
+        "engine/testing/sim_cluster",
         &[
             "model",
             "runtime",
@@ -124,15 +124,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("scripts", &["testkit"]),
 ];
 
-/// Crates whose messages only developers read.
-const DEVELOPMENT_CRATES: [&str; 6] = [
-    "engine/testing/testkit",
-    "engine/sim",
-    "engine/sim_cluster",
-    "engine/transcript",
-    "benches",
-    "scripts",
-];
+/// The folders of the crates whose messages only developers read.
+const DEVELOPMENT_CRATES: [&str; 3] = ["engine/testing/", "benches", "scripts"];
 
 /// Files that are longer for a reason; others may not grow past `LINES_MAX`.
 const LINES_MAX: usize = 1000;
@@ -187,7 +180,8 @@ fn rejected_word(name: &str, word: &str) -> String {
 
 fn is_product_source(name: &str) -> bool {
     name.split_once("/src/").is_some_and(|(package, file)| {
-        !DEVELOPMENT_CRATES.contains(&package) && !file.contains("tests")
+        !DEVELOPMENT_CRATES.iter().any(|prefix| package.starts_with(prefix))
+            && !file.contains("tests")
     })
 }
 

@@ -3,7 +3,7 @@
 use crate::support::steps::{self, Done, works};
 use crate::tools::{debian, python};
 
-const SCRIPT: &str = "engine/weir/tests/operations/alerts.py";
+const SCRIPT: &str = "engine/testing/system/operations/alerts.py";
 
 /// Runs the scenarios whose names contain `only`.
 pub(crate) fn run(only: &str) -> Done {
@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn every_alert_fires_in_a_scenario() {
         let mut tested = find_all(r#"\.fires\("(\w+)""#, SCRIPT);
-        tested.extend(find_all(r#""(Weir\w+)""#, "engine/weir/tests/operations/alert_cases.py"));
+        tested
+            .extend(find_all(r#""(Weir\w+)""#, "engine/testing/system/operations/alert_cases.py"));
         for alert in find_all(r"- alert: (\w+)", RULES) {
             assert!(tested.contains(&alert), "no scenario fires {alert}");
         }

@@ -137,7 +137,7 @@ impl Client {
     }
 
     fn command(&self, script: &str, mode: &str, address: &str) -> Command {
-        let scripts = top().join("engine/weir/tests/compat");
+        let scripts = top().join("engine/testing/system/compat");
         let modules: PathBuf = top().join("target/compat/node/node_modules");
         let prefix: String = self.name.chars().filter(char::is_ascii_alphanumeric).collect();
         // A client that waits for ever is a failure, not a hang.

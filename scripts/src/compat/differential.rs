@@ -1,5 +1,5 @@
 //! Sends the same requests to Weir and Apache Kafka and compares the responses. The test is
-//! engine/weir/tests/differential.rs, and compat/differences.toml beside it lists the accepted
+//! engine/testing/system/differential.rs, and compat/differences.toml beside it lists the accepted
 //! differences.
 
 use crate::support::kafka;
@@ -16,7 +16,7 @@ const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.
      group.share.assignment.interval.ms=0\ngroup.streams.assignment.interval.ms=0\n";
 const FEATURES: [&str; 2] = ["--feature", "eligible.leader.replicas.version=0"];
 
-/// Beside them, where rights are looked at. The user is that of engine/weir/tests/differential/rights.rs.
+/// Beside them, where rights are looked at. The user is that of engine/testing/system/differential/rights.rs.
 const RIGHTS: &str = "\
 listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,SOME://$SOME
 advertised.listeners=PLAINTEXT://$LISTEN,SOME://$SOME

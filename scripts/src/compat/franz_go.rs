@@ -13,10 +13,10 @@ use testkit::Command;
 const SCRAM_TESTS: &str = "TestSCRAMAuth";
 const GROUPS: [&str; 3] = ["TestGroupETL/", "TestGroupSimple/", "TestTxnEtl/"];
 
-/// Builds `weir/tests/compat/witness.go` with franz-go, as `package@version`; returns the program.
+/// Builds `testing/system/compat/witness.go` with franz-go, as `package@version`; returns the program.
 pub(crate) fn build_witness(package: &str) -> Result<String, String> {
     let home = steps::top().join("target/compat/witness");
-    let source = steps::top().join("engine/weir/tests/compat/witness.go");
+    let source = steps::top().join("engine/testing/system/compat/witness.go");
     let text = steps::read(&source)?;
     install::once(&home, &format!("{package}\n{text}"), || {
         steps::write(&home.join("witness.go"), &text)?;

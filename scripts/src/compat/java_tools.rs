@@ -14,7 +14,7 @@ use std::time::Duration;
 use testkit::Command;
 use testkit::free_address;
 
-const CASES: &str = "engine/weir/tests/compat/java_tools.tsv";
+const CASES: &str = "engine/testing/system/compat/java_tools.tsv";
 /// A command that takes longer hangs.
 const SECONDS_MAX: &str = "40";
 /// A consumer that goes on beside what comes after it, and its kill -9.

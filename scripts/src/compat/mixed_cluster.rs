@@ -45,10 +45,10 @@ fn judge(
     run_script("mixed.py", &arguments)
 }
 
-/// Python with librdkafka, and where a script of `weir/tests/compat` is.
+/// Python with librdkafka, and where a script of `testing/system/compat` is.
 fn script(name: &str) -> Result<[String; 2], String> {
     let python = python::CLIENTS.interpreter()?;
-    let script = top().join("engine/weir/tests/compat").join(name).display().to_string();
+    let script = top().join("engine/testing/system/compat").join(name).display().to_string();
     Ok([python, script])
 }
 

@@ -1,4 +1,4 @@
-//! OAUTHBEARER with real clients and a token server on loopback (`engine/weir/tests/compat/oauth.py`).
+//! OAUTHBEARER with real clients and a token server on loopback (`engine/testing/system/compat/oauth.py`).
 
 use crate::support::kafka;
 use crate::support::steps::{self, Done, top, works};
@@ -13,7 +13,7 @@ fn python() -> Result<String, String> {
 
 fn run_script(python: &str, arguments: &[&str]) -> Done {
     steps::build_programs(&["weir"])?;
-    let [script, weir] = ["engine/weir/tests/compat/oauth.py", "target/debug/weir"]
+    let [script, weir] = ["engine/testing/system/compat/oauth.py", "target/debug/weir"]
         .map(|path| top().join(path).display().to_string());
     steps::run(python, &[&[&*script, &*weir], arguments].concat())
 }

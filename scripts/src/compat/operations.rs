@@ -42,7 +42,7 @@ fn run_script(script: &str, only: &str, env: &[(&str, &Path)]) -> Done {
     };
     steps::run_with_env(
         &python,
-        &["-B", &format!("engine/weir/tests/operations/{script}"), only],
+        &["-B", &format!("engine/testing/system/operations/{script}"), only],
         env,
     )
 }

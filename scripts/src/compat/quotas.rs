@@ -1,5 +1,5 @@
 //! `cargo xtask quotas`: starts Apache Kafka and Weir with the same users, and has
-//! engine/weir/tests/compat/quotas.py compare the rates that real clients reach under quotas.
+//! engine/testing/system/compat/quotas.py compare the rates that real clients reach under quotas.
 
 use crate::support::kafka;
 use crate::support::server_process::with_started;
@@ -9,7 +9,7 @@ use std::path::Path;
 use testkit::Command;
 use testkit::free_address;
 
-const SCRIPT: &str = "engine/weir/tests/compat/quotas.py";
+const SCRIPT: &str = "engine/testing/system/compat/quotas.py";
 /// The users that the script authenticates as, and their password.
 const USERS: [&str; 4] = ["librdkafka-single", "librdkafka-shared", "java-single", "java-shared"];
 const PASSWORD: &str = "quota-secret";

@@ -11,7 +11,7 @@ pub(crate) fn run() -> Done {
     let python = python::CLIENTS.interpreter()?;
     steps::build_programs(&["weir"])?;
     let weir = top().join("target/debug/weir").display().to_string();
-    let script = top().join("engine/weir/tests/compat/shadow.py").display().to_string();
+    let script = top().join("engine/testing/system/compat/shadow.py").display().to_string();
     // Compacted while it is copied.
     kafka::with_broker(&libs, "log.cleaner.backoff.ms=500\n", |address, _, home| {
         let data = home.join("shadow").display().to_string();

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use testkit::Command;
 
 /// Each suite's package and version, the tests that must pass, and the exclusions.
-pub(crate) const LIST: &str = "engine/weir/tests/compat/suites.toml";
+pub(crate) const LIST: &str = "engine/testing/system/compat/suites.toml";
 
 const SERVICE: &str = "class ExternalService:\n    def __init__(self, host, port):\n        \
                        self.host, self.port = host, port\n    def open(self): pass\n    \

@@ -1,5 +1,5 @@
 //! Downloads the test suites of Kafka clients and runs them against an empty broker.
-//! engine/weir/tests/compat/suites.toml lists the tests that must pass, and why the others are left
+//! engine/testing/system/compat/suites.toml lists the tests that must pass, and why the others are left
 //! out.
 
 use crate::compat::clients::Broker;

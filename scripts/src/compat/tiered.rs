@@ -1,11 +1,11 @@
 //! `cargo xtask tiered`: three brokers and real clients on a real S3 server, through crashes and a
-//! restore (`engine/weir/tests/operations/tiered_storage.py`).
+//! restore (`engine/testing/system/operations/tiered_storage.py`).
 
 use crate::support::steps::{self, Done, top, works};
 use crate::tools::{install, python};
 use std::path::{Path, PathBuf};
 
-const SCRIPT: &str = "engine/weir/tests/operations/tiered_storage.py";
+const SCRIPT: &str = "engine/testing/system/operations/tiered_storage.py";
 /// Conditional writes were not atomic in SeaweedFS 4.16.
 const PACKAGE: &str = "seaweedfs=4.18";
 

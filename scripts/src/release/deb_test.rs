@@ -5,7 +5,7 @@ use crate::release::dist::{self, text};
 use crate::support::steps::{self, Done};
 use std::path::Path;
 
-const SCRIPT: &str = "engine/weir/tests/operations/debian_package.py";
+const SCRIPT: &str = "engine/testing/system/operations/debian_package.py";
 
 /// Packages `programs`, or a release build, and runs the scenarios whose names contain `only`.
 pub(crate) fn run(only: &str, programs: Option<&Path>) -> Done {

@@ -229,7 +229,8 @@ fn run_script(
         None => steps::target_dir()?.join(build_profile()?),
     };
     let archive = top().join(format!("target/tmp/image-{}.tar", std::process::id()));
-    let (script, weir) = (format!("engine/weir/tests/operations/{script}"), programs.join("weir"));
+    let (script, weir) =
+        (format!("engine/testing/system/operations/{script}"), programs.join("weir"));
     let env = [("WEIR_IMAGE", &*archive), ("WEIR", &*weir)];
     let done = build(&programs, &archive)
         .and_then(|()| steps::run_with_env(&python, &["-B", &script, argument], &env));

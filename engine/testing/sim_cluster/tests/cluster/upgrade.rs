@@ -1,7 +1,7 @@
 //! The stored data directory of each release opens whole, however its first starts are interrupted.
 //!
 //! `WRITE_FIXTURES=1 cargo xtask releases fixture` writes the archives. Their content is defined in
-//! `engine/weir/tests/operations/dataset.py`.
+//! `engine/testing/system/operations/dataset.py`.
 
 use broker::server::{self, HostResources};
 use client::{Connection, Settings, committed_offsets};
