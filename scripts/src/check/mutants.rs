@@ -40,8 +40,11 @@ struct Mutant {
     by: Option<String>,
 }
 
-/// What the names of the rigs' main tests have in common.
-pub(crate) const RIG_TESTS: &str = "guarantees";
+/// The name of the test that runs the seeds of a simulation.
+pub(crate) fn main_test(rig: &str) -> String {
+    format!("{rig}::{rig}_guarantees_hold")
+}
+
 const LIST: &str = "engine/testing/sim/mutants.toml";
 
 /// A budget allows one mutant per this much time: the average of a rebuild and a run.
@@ -203,13 +206,13 @@ impl Workshop {
 
     /// The first seed that fails, if one does.
     fn test(&self, rig: &str, runs: u64, seed: Option<i64>) -> Result<Option<i64>, String> {
-        let rig = [package_of(rig), "--test", rig];
-        let build = self.cargo(&[&rig[..], &["--no-run"]].concat()).output();
+        let (target, main) = ([package_of(rig), "--test", "integration"], main_test(rig));
+        let build = self.cargo(&[&target[..], &["--no-run"]].concat()).output();
         let build = build.map_err(|error| format!("cargo: {error}"))?;
         if !build.status.success() {
             return Err(format!("does not build:\n{}", String::from_utf8_lossy(&build.stderr)));
         }
-        let mut command = self.cargo(&[&rig[..], &[RIG_TESTS]].concat());
+        let mut command = self.cargo(&[&target[..], &[&main]].concat());
         command.env("WEIR_RUNS", runs.to_string());
         if let Some(seed) = seed {
             command.env("WEIR_SEED", seed.to_string());

@@ -9,8 +9,18 @@ pub(crate) fn sim(rig: &str, seed: Option<u64>, runs: u64) -> Done {
         Some(seed) => format!("WEIR_SEED={seed}"),
         None => format!("WEIR_RUNS={runs}"),
     };
-    let rig = ["test", "--release", "--quiet", "-p", mutants::package_of(rig), "--test", rig, "--"];
-    let args = [&[budget.as_str(), "cargo"], &rig[..], &["guarantees", "--nocapture"]];
+    let main = mutants::main_test(rig);
+    let rig = [
+        "test",
+        "--release",
+        "--quiet",
+        "-p",
+        mutants::package_of(rig),
+        "--test",
+        "integration",
+        "--",
+    ];
+    let args = [&[budget.as_str(), "cargo"], &rig[..], &[&main, "--nocapture"]];
     steps::run("env", &args.concat())
 }
 

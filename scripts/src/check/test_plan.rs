@@ -83,16 +83,20 @@ impl Test {
         match (self.package.as_str(), self.target.as_str()) {
             ("sim" | "sim_cluster", _) => Group::Simulation,
             EXCLUSIVE => Group::Exclusive,
-            ("loadgen", "anywhere" | "loads") => Group::TimingSensitive,
+            ("loadgen", "integration") if self.module() == "outputs" => Group::Process,
+            ("loadgen", "integration") => Group::TimingSensitive,
             _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
-            ("weir", "process" | "allocations") | ("loadgen", "outputs") => Group::Process,
+            ("weir", "process" | "allocations") => Group::Process,
             _ => Group::Unit,
         }
     }
 
+    fn module(&self) -> &str {
+        self.name.split("::").next().unwrap_or_default()
+    }
+
     fn is_in(&self, modules: &[&str]) -> bool {
-        let module = self.name.split("::").next().unwrap_or_default();
-        self.target == "process" && modules.contains(&module)
+        self.target == "process" && modules.contains(&self.module())
     }
 
     pub(crate) fn is_quick(&self) -> bool {
@@ -104,13 +108,22 @@ impl Test {
     }
 
     pub(crate) fn runs_on_epoll_in_gate(&self) -> bool {
-        self.is_in(&ON_EPOLL)
-            || (self.package.as_str(), self.target.as_str()) == ("runtime", "runtime")
+        self.is_in(&ON_EPOLL) || (self.package.as_str(), self.module()) == ("runtime", "runtime")
     }
 
     /// Whether the test can use real sockets or files, so that the back end matters.
     pub(crate) fn does_io(&self) -> bool {
-        let packages = ["benches", "client", "loadgen", "runtime", "storage", "weir"];
+        let packages = [
+            "admin",
+            "benches",
+            "client",
+            "http",
+            "loadgen",
+            "object_store",
+            "runtime",
+            "storage",
+            "weir",
+        ];
         packages.contains(&self.package.as_str())
     }
 
@@ -133,10 +146,7 @@ impl Test {
 /// One batch of seeds for every simulation, starting at the seed `from`.
 pub(crate) fn seed_jobs(tests: &[Test], from: u64) -> Result<Vec<Job>, String> {
     let job = |(rig, runs): (&str, u64)| {
-        let is_main = |test: &&Test| {
-            (test.package.as_str(), test.target.as_str()) == (mutants::package_of(rig), rig)
-                && test.name.contains(mutants::RIG_TESTS)
-        };
+        let is_main = |test: &&Test| test.name == mutants::main_test(rig);
         let test =
             tests.iter().find(is_main).ok_or(format!("no test runs the {rig} simulation"))?;
         let job = test.job().env("WEIR_FROM", from).env("WEIR_RUNS", runs);
@@ -155,7 +165,7 @@ pub(crate) fn seeds_per_batch() -> u64 {
 pub(crate) fn build() -> Result<Vec<Test>, String> {
     let output = Command::new("cargo")
         .args(["test", "--no-run", "--quiet", "--workspace", "--exclude", "comparators"])
-        .args(["--lib", "--bins", "--tests", "--message-format", "json-render-diagnostics"])
+        .args(["--tests", "--message-format", "json-render-diagnostics"])
         .current_dir(top())
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())

@@ -1,5 +1,5 @@
 //! Sends the same requests to Weir and Apache Kafka and compares the responses. The test is
-//! engine/testing/system/differential.rs, and compat/differences.toml beside it lists the accepted
+//! engine/testing/system/process/differential/mod.rs, and compat/differences.toml beside it lists the accepted
 //! differences.
 
 use crate::support::kafka;
@@ -16,7 +16,7 @@ const SETTINGS: &str = "auto.create.topics.enable=false\nlog.initial.task.delay.
      group.share.assignment.interval.ms=0\ngroup.streams.assignment.interval.ms=0\n";
 const FEATURES: [&str; 2] = ["--feature", "eligible.leader.replicas.version=0"];
 
-/// Beside them, where rights are looked at. The user is that of engine/testing/system/differential/rights.rs.
+/// Beside them, where rights are looked at. The user is that of engine/testing/system/process/differential/rights.rs.
 const RIGHTS: &str = "\
 listeners=PLAINTEXT://$LISTEN,CONTROLLER://$CONTROLLER,SOME://$SOME
 advertised.listeners=PLAINTEXT://$LISTEN,SOME://$SOME
@@ -50,9 +50,12 @@ pub(crate) fn run(seed: u64, runs: u64, only: &str, rights: bool) -> Done {
         }
         // With the packages of the gate, cargo reuses its build.
         let packages = ["--workspace", "--exclude", "comparators"];
-        let cargo =
-            [&["cargo", "test", "--quiet"], &packages[..], &["--test", "differential", "--"]]
-                .concat();
+        let cargo = [
+            &["cargo", "test", "--quiet"],
+            &packages[..],
+            &["--test", "process", "--", "differential::"],
+        ]
+        .concat();
         let variables: Vec<&str> = variables.iter().map(String::as_str).collect();
         steps::run("env", &[&variables[..], &cargo, &["--ignored", "--nocapture"]].concat())
     })

@@ -49,7 +49,7 @@ pub fn run_seeds<O: Default + std::fmt::Debug + Send>(
     let failed = failed.into_inner();
     assert!(
         failed == u64::MAX,
-        "seed {failed} failed; repeat: WEIR_SEED={failed} cargo test --workspace --test {rig}"
+        "seed {failed} failed; repeat: WEIR_SEED={failed} cargo test --workspace --test integration {rig}::"
     );
     println!("{total:?}");
     (total, only.is_none() && wanted >= runs)

@@ -140,7 +140,7 @@ def write_fixture(release, site):
     node.extra = ["--weir.journal.bytes", "0"]
     data = Dataset(node.standalone().address, open_transactions=True)
     node.kill()
-    fixture = TOP / f"engine/testing/sim_cluster/tests/cluster/{release}.tar.gz"
+    fixture = TOP / f"engine/testing/sim_cluster/tests/releases/{release}.tar.gz"
     tar = ["tar", "-czf", fixture, "--owner=0", "--group=0", "--numeric-owner", "--sparse"]
     subprocess.run(
         [*tar, "--exclude=reserve", "--exclude=memory*", "-C", node.data, "."], check=True

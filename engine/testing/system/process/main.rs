@@ -16,6 +16,7 @@ mod command_line;
 mod connection_options;
 mod console;
 mod deleted_users;
+mod differential;
 mod doctor;
 mod environment;
 mod fetch;

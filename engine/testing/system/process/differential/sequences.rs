@@ -1,6 +1,6 @@
 //! Sequences of requests on a fresh topic and group, for behaviour that only shows after several steps.
 
-use crate::requests::{Asked, Generator, NOT_UTF8, placeholder, real};
+use super::requests::{Asked, Generator, NOT_UTF8, placeholder, real};
 use wire::messages::*;
 
 /// Marks a request of a sequence. Only an entry of differences.toml that names its request can excuse it.

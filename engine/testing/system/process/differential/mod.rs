@@ -1,23 +1,15 @@
 //! Weir beside Apache Kafka: the same requests, valid and not, to both, and their answers compared. What differs on
 //! purpose stands in compat/differences.toml, with the reason.
-#![allow(clippy::disallowed_methods)]
 
-#[path = "differential/answer.rs"]
 mod answer;
-mod common;
-#[path = "differential/group_requests.rs"]
 mod group_requests;
-#[path = "differential/newer_groups.rs"]
 mod newer_groups;
-#[path = "differential/requests.rs"]
 mod requests;
-#[path = "differential/rights.rs"]
 mod rights;
-#[path = "differential/sequences.rs"]
 mod sequences;
 
+use crate::common::{Broker, Client};
 use answer::{Own, differences};
-use common::{Broker, Client};
 use requests::{Asked, Generator};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +85,7 @@ impl Side {
                 std::thread::sleep(Duration::from_millis(200));
                 continue;
             };
-            let mut body = common::body(&payload, wire::ApiKey::Metadata, 9);
+            let mut body = crate::common::body(&payload, wire::ApiKey::Metadata, 9);
             let answer =
                 <MetadataResponse as wire::messages::Message>::decode(&mut body, 9).unwrap();
             if answer.controller_id >= 0 && !answer.brokers.is_empty() {
@@ -168,7 +160,7 @@ struct Known {
 }
 
 fn known() -> Vec<Known> {
-    let text = include_str!("compat/differences.toml");
+    let text = include_str!("../../compat/differences.toml");
     let table: toml::Table = text.parse().unwrap();
     let entry = |entry: &toml::Value| {
         let text = |key: &str| entry.get(key).and_then(toml::Value::as_str).unwrap_or_default();
@@ -338,7 +330,7 @@ fn answers_are_those_of_apache_kafka() {
 }
 
 fn free_address() -> String {
-    format!("127.0.0.1:{}", common::free_port())
+    format!("127.0.0.1:{}", crate::common::free_port())
 }
 
 fn compare(answers: &[String; 2], theirs: &Side, ours: &Side) -> Vec<String> {

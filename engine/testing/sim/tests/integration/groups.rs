@@ -4,7 +4,7 @@ use sim::group_rig::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]
-fn group_guarantees_hold() {
+fn groups_guarantees_hold() {
     let (total, enough) = run_seeds("groups", 300, run, Outcome::add);
     if enough {
         assert!(total.assignments > 5_000 && total.commits > 20_000, "{total:?}");

@@ -1,10 +1,7 @@
 //! loadgen where io_uring is denied, and what an embedded run leaves behind.
 #![allow(clippy::disallowed_methods)]
 
-#[allow(dead_code)]
-mod common;
-
-use common::{OwnBroker, loadgen, program, result, temporary, words};
+use crate::common::{OwnBroker, loadgen, program, result, temporary, words};
 use runtime::left_memory::LeftMemory;
 use std::path::Path;
 use testkit::seccomp::Filter;

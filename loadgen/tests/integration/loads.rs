@@ -1,9 +1,7 @@
 //! Loads as people have them: transactions, deletes, documents, backlogs, recorded topics, several at once.
 #![allow(clippy::disallowed_methods)]
 
-mod common;
-
-use common::{OwnBroker, loadgen, result, temporary, words};
+use crate::common::{OwnBroker, loadgen, result, temporary, words};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -166,7 +164,7 @@ fn a_warm_up_ends_once_all_has_settled() {
 
 /// Runs it in a directory: what has no `--output` leaves its results where it was started.
 fn run(args: &[&str], inside: &Path) -> (Option<i32>, String) {
-    let mut program = common::program();
+    let mut program = crate::common::program();
     let output = program.args(args).current_dir(inside).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.code(), text + &String::from_utf8_lossy(&output.stderr))

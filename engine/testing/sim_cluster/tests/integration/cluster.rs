@@ -1,8 +1,4 @@
 //! A short budget of whole brokers in a simulated world; `cargo xtask sim --simulation cluster` runs a longer one.
-#![allow(clippy::disallowed_methods)]
-
-#[path = "cluster/upgrade.rs"]
-mod upgrade;
 
 use sim::seeds::run_seeds;
 use sim_cluster::{Outcome, run};

@@ -46,7 +46,7 @@ fn unpack(release: &str) -> Files {
         }
     }
     let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-fixture").unwrap();
-    let archive = format!("{}/tests/cluster/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{}/tests/releases/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
     let mut tar = testkit::Command::new("tar");
     assert!(tar.args(["-xzf", &archive, "-C"]).arg(dir.path()).status().unwrap().success());
     let mut files = Vec::new();

@@ -4,7 +4,7 @@ use sim::consumer_rig::{Outcome, run};
 use sim::seeds::run_seeds;
 
 #[test]
-fn consumer_group_guarantees_hold() {
+fn consumers_guarantees_hold() {
     let (total, enough) = run_seeds("consumers", 300, run, Outcome::add);
     if enough {
         let Outcome { begun, commits, fenced, crashes, upgrades, downgrades, .. } = total;

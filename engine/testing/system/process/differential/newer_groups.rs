@@ -1,7 +1,7 @@
 //! Requests of consumer groups, share groups and streams groups: members that come as they should, and others.
 
-use crate::Side;
-use crate::requests::{Asked, Generator, real};
+use super::Side;
+use super::requests::{Asked, Generator, real};
 use model::TopicId;
 use wire::messages::*;
 
@@ -262,7 +262,7 @@ impl Generator {
             committed_metadata: None,
         };
         let name = self.topic();
-        let topic_id = crate::requests::placeholder(&name);
+        let topic_id = super::requests::placeholder(&name);
         let topic = OffsetCommitTopic { name, topic_id, partitions: vec![partition] };
         let request = OffsetCommitRequest {
             group_id,
@@ -339,7 +339,7 @@ impl Generator {
         };
         let topic = self.topic();
         let topics = vec![ShareFetchTopic {
-            topic_id: crate::requests::placeholder(&topic),
+            topic_id: super::requests::placeholder(&topic),
             partitions: vec![partition],
         }];
         if self.one_in(2) {

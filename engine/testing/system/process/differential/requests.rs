@@ -1,6 +1,6 @@
 //! Requests as programs send them, and as they do not: made at random, the same for both clusters.
 
-use crate::Side;
+use super::Side;
 use model::{BatchBuilder, Compression, LeaderEpoch, Producer, ProducerId, TopicId};
 use runtime::random::Random;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The requests of groups, their offsets, and transactions.
 
-use crate::Side;
-use crate::requests::{Asked, Generator, placeholder, real};
+use super::Side;
+use super::requests::{Asked, Generator, placeholder, real};
 use model::LeaderEpoch;
 use wire::messages::*;
 

@@ -1,0 +1,4 @@
+//! The integration tests, which share one executable to save build time.
+
+mod by_offset;
+mod transcripts;

@@ -1,0 +1,10 @@
+//! The integration tests, which share one executable to save build time.
+
+mod data_dir;
+mod directories;
+mod handover;
+mod journal;
+mod loaders;
+mod log;
+mod space;
+mod truncate;

@@ -1,0 +1,7 @@
+//! A few seeds of each simulation; `cargo xtask sim` runs more.
+
+mod compaction;
+mod consumers;
+mod groups;
+mod node;
+mod storage;

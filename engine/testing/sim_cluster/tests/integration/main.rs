@@ -1,0 +1,7 @@
+//! A few seeds of each simulation of whole brokers; `cargo xtask sim` runs more.
+
+mod cluster;
+mod quorum;
+mod replicated;
+mod tiered;
+mod upgrade;
