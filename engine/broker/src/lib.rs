@@ -2,7 +2,8 @@
 //!
 //! This crate does the I/O for decisions that lower crates make. A module imports only those before
 //! it in this order: `observe`, `quotas`, `network`, `fetch`, `partitions`, `shard`, `cluster`,
-//! `replication`, `metadata`, `coordinators`, `share_groups`, `shadow`, `remote_storage`, `api`, `server`.
+//! `replication`, `remote_storage`, `metadata`, `coordinators`, `share_groups`, `shadow`, `api`,
+//! `server`. The state snapshots and the restore in `remote_storage` come just before `api`.
 #![forbid(unsafe_code)]
 
 mod api;

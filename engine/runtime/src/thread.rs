@@ -2,7 +2,7 @@
 #![allow(clippy::disallowed_methods)]
 #![allow(unsafe_code)]
 
-use crate::thread_core::is_under_simulation;
+use std::cell::Cell;
 use std::io;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -16,6 +16,11 @@ pub const THREAD_LIMIT_REMEDY: &str = "raise the limit on threads (`ulimit -u`, 
 /// The CPUs that the process was allowed before it pinned its first thread.
 static UNPINNED: OnceLock<Vec<usize>> = OnceLock::new();
 static ON_SHORTAGE: OnceLock<fn()> = OnceLock::new();
+
+thread_local! {
+    /// Whether a simulated runtime is running on this thread. It changes with the current runtime.
+    pub(crate) static IS_SIMULATED: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Starts a thread with this name. Pinning to `cpu` is best effort: a container may forbid it.
 /// Without a `cpu` the thread may use all CPUs of the process, also if the calling thread is pinned.
@@ -31,7 +36,7 @@ pub fn spawn<T: Send + 'static>(
     cpu: Option<usize>,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    assert!(!is_under_simulation(), "a simulation attempted to start the real thread {name:?}");
+    assert!(!IS_SIMULATED.get(), "a simulation attempted to start the real thread {name:?}");
     let spawned = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
         match cpu {
             Some(cpu) => pin_current(cpu),

@@ -6,6 +6,7 @@ use crate::epoll::Epoll;
 use crate::op::{Op, Slots};
 use crate::ring::Ring;
 use crate::simulated::SimulatedBackend;
+use crate::thread;
 use crate::timers::Timers;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -155,6 +156,8 @@ impl Core {
 
 /// Puts another core in place of the calling thread's; returns that.
 pub(crate) fn replace_core(core: Option<Rc<Core>>) -> Option<Rc<Core>> {
+    let is_simulated = |core: &Rc<Core>| matches!(*core.backend.borrow(), Backend::Simulated(_));
+    thread::IS_SIMULATED.set(core.as_ref().is_some_and(is_simulated));
     CORE.with(|current| current.replace(core))
 }
 
@@ -165,13 +168,4 @@ pub(crate) fn with_twin<T>(f: impl FnOnce(&mut SimulatedBackend) -> T) -> Option
         Backend::Simulated(twin) => Some(f(twin)),
     })
     .flatten()
-}
-
-/// Whether the calling thread runs under simulation. A real back end may call this while it is
-/// borrowed, as epoll does when it starts a worker.
-pub(crate) fn is_under_simulation() -> bool {
-    let is_simulated = |core: &Core| {
-        core.backend.try_borrow().is_ok_and(|backend| matches!(*backend, Backend::Simulated(_)))
-    };
-    try_with_core(is_simulated).unwrap_or(false)
 }

@@ -17,12 +17,14 @@ const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 const LONG_FUNCTIONS: &[(&str, usize)] =
     &[("engine/runtime", 0), ("loadgen", 97), ("benches", 18), ("scripts", 2)];
 
-/// The top-level modules of a crate, lowest first. Each may import only those before it.
+/// The top-level modules of a crate, lowest first. Each may import only those before it. A
+/// listed submodule is a layer of its own.
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
-        "observe quotas network fetch partitions shard cluster replication metadata coordinators \
-         share_groups shadow remote_storage api server",
+        "observe quotas network fetch partitions shard cluster replication remote_storage metadata \
+         coordinators share_groups shadow remote_storage::state_snapshots remote_storage::restore \
+         api server",
     ),
     (
         "loadgen",
@@ -97,7 +99,10 @@ fn upward_imports(
     imports: &BTreeMap<Module, BTreeSet<Module>>,
 ) -> Vec<String> {
     let layer = |module: &Module| {
-        order.split(' ').position(|one| module.first().is_some_and(|first| first == one))
+        let path = module.join("::") + "::";
+        let layers = order.split(' ').enumerate();
+        let enclosing = layers.filter(|(_, layer)| path.starts_with(&format!("{layer}::")));
+        enclosing.max_by_key(|(_, layer)| layer.len()).map(|(position, _)| position)
     };
     let mut complaints = Vec::new();
     for (module, imported) in imports.iter().filter(|(module, _)| !module.is_empty()) {
@@ -492,7 +497,7 @@ mod tests {
     fn folders_import_in_one_direction() {
         let imports = of(&[("a/x.rs", "use crate::b::y::Y;"), ("b/y.rs", "")]);
         let complaints = |order| upward_imports("crate", order, &imports).len();
-        assert_eq!(["b a", "a b", "b"].map(complaints), [0, 1, 1]);
+        assert_eq!(["b a", "a b", "b", "a b a::x"].map(complaints), [0, 1, 1, 0]);
     }
 
     #[test]
