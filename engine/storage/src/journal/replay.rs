@@ -342,13 +342,9 @@ pub async fn replay_within(
     let committed =
         scans().map(|scan| scan.start_noted(EntryKind::PreviousDone)).max().unwrap_or(0);
     for (shard, mut files) in found {
-        let starts = files.iter().map(|(_, scan, _)| scan.start_noted(EntryKind::SnapshotWhole));
         let is_known = known.journals.iter().any(|known| known.shard as usize == shard);
-        if !is_known && starts.max().unwrap_or(0) < i64::from(known.start) {
-            let (id, sequence) = files
-                .last()
-                .map_or((random::seed(), 0), |(_, scan, _)| (scan.journal, scan.sequence));
-            replay.shards.insert(shard, JournalStart { id, sequence: sequence + 1, number: 0 });
+        if !is_known && let Some(start) = drop_retired(&mut files, known.start) {
+            replay.shards.insert(shard, start);
             continue;
         }
         if let Some(start) = drop_unfinished(&mut files, committed) {
@@ -412,6 +408,26 @@ async fn read_files(
     files.sort_by_key(|(_, scan, _)| scan.sequence);
     assert!(files.len() as u64 <= JOURNAL_FILES, "each file once");
     Ok(files)
+}
+
+/// Drops the files of an unlisted shard that precede the start `listed_start`, which retired its
+/// journal. Their removal was interrupted, so they may have gaps that look like corruption, and a
+/// later start may have added a file to them. Returns the next journal's start if none remains.
+fn drop_retired(files: &mut Vec<FoundFile>, listed_start: u32) -> Option<JournalStart> {
+    let is_current = |(_, scan, _): &FoundFile| {
+        scan.start_noted(EntryKind::SnapshotWhole) >= listed_start.into()
+    };
+    if listed_start == 0 {
+        return None;
+    }
+    if let Some(first) = files.iter().position(is_current) {
+        files.drain(..first);
+        assert!(!files.is_empty(), "the current file remains");
+        return None;
+    }
+    let newest = files.last().map(|(_, scan, _)| (scan.journal, scan.sequence));
+    let (id, sequence) = newest.unwrap_or((random::seed(), 0));
+    Some(JournalStart { id, sequence: sequence + 1, number: 0 })
 }
 
 /// Where the shard's next journal begins. A snapshot that was never finished says nothing that its sources do not: it is

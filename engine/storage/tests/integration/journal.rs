@@ -7,8 +7,9 @@ use runtime::simulated::{Disk, Simulation};
 use runtime::{Io, Runtime};
 use std::path::Path;
 use storage::journal::frame::{Entry, EntryKind, Frame, FrameId, LogPosition, encode_head};
+use storage::journal::known::KnownJournals;
 use storage::journal::replay::scan;
-use storage::{Replay, replay};
+use storage::{Replay, replay_known};
 
 const PARTITION: TopicPartition =
     TopicPartition { topic_id: TopicId([4; 16]), partition: PartitionIndex(0) };
@@ -20,7 +21,17 @@ struct Made {
     starts: Vec<usize>,
 }
 
-fn file(sequence: u64, mut previous: u32, offsets: std::ops::Range<i64>, is_done: bool) -> Made {
+fn file(sequence: u64, previous: u32, offsets: std::ops::Range<i64>, is_done: bool) -> Made {
+    marked_file(sequence, previous, offsets, is_done.then(Entry::previous_done))
+}
+
+/// A file whose first frame also has `mark`.
+fn marked_file(
+    sequence: u64,
+    mut previous: u32,
+    offsets: std::ops::Range<i64>,
+    mut mark: Option<Entry>,
+) -> Made {
     let mut made = Made { bytes: Vec::new(), last: 0, starts: Vec::new() };
     for (number, offset) in offsets.enumerate() {
         let data = vec![offset as u8; 300];
@@ -37,9 +48,7 @@ fn file(sequence: u64, mut previous: u32, offsets: std::ops::Range<i64>, is_done
             len: 300,
             crc: crc32c::checksum(&data),
         }];
-        if is_done && number == 0 {
-            entries.push(Entry::previous_done());
-        }
+        entries.extend(mark.take());
         let mut head = Vec::new();
         let id = FrameId { journal: 9, sequence, number: number as u32, previous, file_bytes: 0 };
         previous = encode_head(id, &entries, &mut head);
@@ -53,6 +62,10 @@ fn file(sequence: u64, mut previous: u32, offsets: std::ops::Range<i64>, is_done
 }
 
 fn replayed(files: &[(u64, &[u8])]) -> Replay {
+    replayed_with(&KnownJournals::default(), files)
+}
+
+fn replayed_with(known: &KnownJournals, files: &[(u64, &[u8])]) -> Replay {
     let machine = Runtime::new(Io::Simulated(Simulation::new(Disk::default(), 1))).unwrap();
     let found = machine.block_on(async {
         runtime::fs::create_dir_all(Path::new("/d/journal")).unwrap();
@@ -60,7 +73,7 @@ fn replayed(files: &[(u64, &[u8])]) -> Replay {
             let path = storage::journal::known::journal_path(Path::new("/d"), 0, *sequence);
             runtime::fs::replace(&path, bytes).await.unwrap();
         }
-        replay(Path::new("/d")).await.unwrap()
+        replay_known(Path::new("/d"), known).await.unwrap()
     });
     found.unwrap()
 }
@@ -187,4 +200,18 @@ fn a_rotten_end_of_a_snapshot_is_told() {
     assert_eq!(read(&third), (6, false));
     third[starts[1] + 70] ^= 1;
     assert!(read(&third).1, "the record behind it was durable: the damage is told");
+}
+
+/// Start 4 retired the shard and crashed while it removed the files. Start 5 used the shard again,
+/// and crashed before all shards had written their snapshots.
+#[test]
+fn leftovers_of_a_retired_journal_stay_ignored_after_an_interrupted_reuse() {
+    let known = KnownJournals { start: 4, journals: Vec::new() };
+    let leftover = file(4, 77, 3..5, false);
+    assert_eq!(durable(&replayed_with(&known, &[(4, &leftover.bytes)])), (0, false));
+    let at = LogPosition { offset: Offset(5), ..LogPosition::default() };
+    let whole = Entry { kind: EntryKind::SnapshotWhole, at, ..Entry::previous_done() };
+    let snapshot = marked_file(5, 0, 9..10, Some(whole));
+    let found = replayed_with(&known, &[(4, &leftover.bytes), (5, &snapshot.bytes)]);
+    assert_eq!((durable(&found), found.start_of(0).sequence), ((0, false), 8));
 }
