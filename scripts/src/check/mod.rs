@@ -8,6 +8,7 @@ pub(crate) mod mutant_switches;
 pub(crate) mod mutants;
 pub(crate) mod python_lint;
 mod report;
+mod shared_build;
 pub(crate) mod simulations;
 pub(crate) mod soak;
 pub(crate) mod structure;

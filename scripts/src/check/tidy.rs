@@ -3,7 +3,7 @@
 use crate::bench::regressions;
 use crate::check::mutants;
 use crate::check::structure;
-use crate::check::{documents, vocabulary};
+use crate::check::{documents, shared_build, vocabulary};
 use crate::support::steps::{Done, rust_files, top};
 use std::fs;
 
@@ -127,6 +127,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
 /// The folders of the crates whose messages only developers read.
 const DEVELOPMENT_CRATES: [&str; 3] = ["engine/testing/", "benches", "scripts"];
 
+/// The crates for which Cargo.toml enables debug assertions.
+const DEBUG_ASSERTIONS: [&str; 3] = ["engine/controller/", "engine/runtime/", "engine/weir/"];
+
 /// Files that are longer for a reason; others may not grow past `LINES_MAX`.
 const LINES_MAX: usize = 1000;
 const LONGER: &[(&str, usize)] = &[];
@@ -152,6 +155,7 @@ pub(crate) fn run() -> Done {
     }
     complaints.extend(structure::complaints(MAY_USE.iter().map(|(package, _)| *package))?);
     complaints.extend(complaints_of_pages()?);
+    complaints.extend(shared_build::complaints()?);
     complaints.extend(mutants::stale()?);
     complaints.extend(documents::stale_results());
     complaints.extend(regressions::stale()?);
@@ -215,6 +219,11 @@ fn complaints_of(name: &str, text: &str) -> Vec<String> {
             complaints.push(format!("{name}: a leftover {leftover}"));
         }
     }
+    let is_enabled = DEBUG_ASSERTIONS.iter().any(|package| name.starts_with(package));
+    if text.contains(concat!("debug_", "assert")) && !is_enabled {
+        complaints
+            .push(format!("{name}: no profile enables this crate's debug assertions; use assert"));
+    }
     let unsafe_packages = ["engine/runtime/"];
     let block = concat!("unsafe", " {");
     if text.contains(block) && !unsafe_packages.iter().any(|package| name.starts_with(package)) {
@@ -238,6 +247,8 @@ mod tests {
         assert_eq!(edge.len(), 1, "{edge:?}");
         assert_eq!(forbidden_edges("engine/wire", "model.workspace = true\n", &["model"]).len(), 0);
         assert_eq!(complaints_of("a.rs", "fn main() {}").len(), 1);
+        let unchecked = concat!("//! x\nfn f() { debug_", "assert!(g()) }");
+        assert_eq!(complaints_of("engine/broker/a.rs", unchecked).len(), 1);
         let long = format!("//! x\n{}", "\n".repeat(1001));
         assert_eq!(complaints_of("a.rs", &long).len(), 1);
         let hidden = format!("//! x\nfn f() {{ {} }} }}", concat!("unsafe", " { g()"));

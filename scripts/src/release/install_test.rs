@@ -12,6 +12,7 @@ use testkit::Command;
 
 /// The README's command, with a shorter measurement.
 const MAIN_JOB: &str = "--rate 100000 --partitions 12 --duration 10s --quiet --output result";
+const PROGRAM_BYTES_MAX: u64 = 40_000_000;
 /// The prefix into which `install_from_git` installs.
 const FROM_GIT: &str = "target/compat/install-from-git";
 
@@ -36,7 +37,15 @@ fn install_and_run(home: &Path) -> Done {
     install_from_git()?;
     for prefix in [unpacked, installed, top().join(FROM_GIT)] {
         for program in PROGRAMS {
-            let version = steps::output(&text(&prefix.join("bin").join(program)), &["--version"])?;
+            let path = prefix.join("bin").join(program);
+            let bytes = path.metadata().map_err(|error| format!("{}: {error}", text(&path)))?.len();
+            if bytes > PROGRAM_BYTES_MAX {
+                return Err(format!(
+                    "{} has {bytes} bytes, at most {PROGRAM_BYTES_MAX}",
+                    text(&path)
+                ));
+            }
+            let version = steps::output(&text(&path), &["--version"])?;
             if !version.contains(&commit[..7]) {
                 return Err(format!("{version:?} does not name the commit {commit}"));
             }

@@ -563,7 +563,8 @@ pub(crate) fn label(text: &str) -> String {
 /// Writes the `# HELP` and `# TYPE` lines of a metric in [`METRICS`].
 pub(crate) fn put_header(out: &mut String, name: &str) {
     let metric = METRICS.iter().find(|metric| metric.name == name);
-    debug_assert!(metric.is_some(), "{name} is not declared in METRICS");
+    // A release build, which aborts on a panic, omits the header instead.
+    assert!(metric.is_some() || cfg!(panic = "abort"), "{name} is not declared in METRICS");
     if let Some(Metric { kind, help, .. }) = metric {
         let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
