@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: ["backends,install,criterion", "releases,alerts,tiered", java, suites, "audit,fuzz", mutants, seeds]
+        parts: ["backends,install,criterion", "loadgen,releases,alerts,tiered", java, suites, "audit,fuzz", mutants, seeds]
     steps:
       - uses: actions/checkout@v4
         with:

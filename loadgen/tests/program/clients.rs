@@ -197,6 +197,7 @@ fn an_existing_topic_must_have_the_requested_layout() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_stall_appears_in_the_second_in_which_it_ended() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -216,6 +217,7 @@ fn a_stall_appears_in_the_second_in_which_it_ended() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_share_group_follows_new_leaders() {
     let _machine = MACHINE.write();
     let dir = temporary();

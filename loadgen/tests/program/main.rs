@@ -117,6 +117,7 @@ fn metrics_that_cannot_be_read_leave_a_note_and_the_rest_of_the_report() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn groups_grow_and_shrink_and_see_everything_once() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -181,6 +182,7 @@ fn a_stall_of_the_broker_shows_in_the_percentiles() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -207,6 +209,7 @@ fn a_killed_broker_shows_its_outage_and_loses_nothing_it_promised() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -232,6 +235,7 @@ fn a_cluster_goes_on_when_brokers_are_killed_cut_off_and_lose_their_disks() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_partition_that_refuses_is_not_asked_without_a_rest() {
     let _machine = MACHINE.write();
     let (dir, began) = (temporary(), Instant::now());
@@ -302,6 +306,7 @@ fn a_node_that_cannot_start_is_told_and_not_waited_for() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_stall_of_known_length_is_told_as_it_was() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -325,6 +330,7 @@ fn a_stall_of_known_length_is_told_as_it_was() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_generator_that_is_too_slow_says_so_and_blames_nobody_else() {
     let _machine = MACHINE.write();
     // gzip of so much text by one thread cannot keep the schedule.
@@ -533,6 +539,7 @@ fn a_topic_that_is_not_what_was_asked_for_is_refused_and_a_missed_objective_has_
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -551,6 +558,7 @@ fn trouble_that_is_none_is_no_outage_and_none_lasts_beyond_the_load() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() {
     let _machine = MACHINE.write();
     let broker = OwnBroker::start();
@@ -582,6 +590,7 @@ fn an_outage_is_not_made_of_a_slow_load_and_one_without_an_end_keeps_no_bound() 
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn an_outage_of_some_partitions_shows_while_others_go_on() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -595,6 +604,7 @@ fn an_outage_of_some_partitions_shows_while_others_go_on() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_run_whose_fault_was_not_made_does_not_count() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -606,6 +616,7 @@ fn a_run_whose_fault_was_not_made_does_not_count() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn an_overloaded_run_has_goodput_and_the_latency_of_what_arrived() {
     let _machine = MACHINE.write();
     let dir = temporary();

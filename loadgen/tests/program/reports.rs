@@ -32,6 +32,7 @@ fn every_report_names_weir_behind_a_bootstrap_server_and_a_small_backlog_is_inva
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn a_cluster_that_falls_behind_is_a_result_and_keeps_its_exit_code() {
     let _machine = MACHINE.write();
     let dir = temporary();
@@ -51,6 +52,7 @@ fn a_cluster_that_falls_behind_is_a_result_and_keeps_its_exit_code() {
 }
 
 #[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
 fn records_that_retention_deletes_before_they_are_read_are_skipped_and_not_lost() {
     let _machine = MACHINE.write();
     let dir = temporary();

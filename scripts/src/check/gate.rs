@@ -1,14 +1,43 @@
 //! The quick check and the gate.
 
 use crate::check::jobs::{self, Job, run_all};
-use crate::check::report::Report;
+use crate::check::report::{Budgets, Report};
 use crate::check::test_plan::{self, Group, Test};
 use crate::check::{python_lint, tidy};
 use crate::support::seccomp;
 use crate::support::steps::{self, Done};
+use std::time::Instant;
 
-const CLIPPY: [&str; 7] =
-    ["clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"];
+/// The budgets are for two cores. Those of the gate are for a clean clone.
+const GATE_BUDGETS: Budgets = &[
+    ("tools", 75),
+    ("tidy", 20),
+    ("fmt", 10),
+    ("ruff and mypy", 10),
+    ("build", 600),
+    ("derive seeds from the commit", 1),
+    (PROCESSES, 330),
+    (BACKGROUND, 400),
+    ("timing-sensitive tests", 150),
+    ("loadgen against librdkafka", 30),
+    ("work counts", 15),
+    ("total", 1200),
+];
+/// The budgets after a change of one line in `broker`.
+const QUICK_BUDGETS: Budgets = &[
+    ("tools", 5),
+    ("tidy", 20),
+    ("fmt", 10),
+    ("ruff and mypy", 10),
+    ("clippy", 45),
+    ("build", 60),
+    ("unit tests and main requests", 60),
+    ("total", 120),
+];
+const PROCESSES: &str = "real clients and process-level tests";
+const BACKGROUND: &str =
+    "clippy, simulations, unit tests and criterion benches (beside the step above)";
+
 /// The verbs of the gate that use real clients.
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
 /// Seeds below this one are the fixed seeds of the simulations, or noted for mutants.
@@ -20,10 +49,17 @@ pub(crate) fn cores() -> usize {
 
 /// Lints, unit tests and the process-level tests of the main requests.
 pub(crate) fn run_quick() -> Done {
-    let mut report = Report::of_check();
-    lint_sources(&mut report);
-    report.step("clippy", |_| steps::run("cargo", &CLIPPY));
-    if let Some(tests) = build_unless_failed(&mut report) {
+    let mut report = Report::of_check(QUICK_BUDGETS);
+    // After a small change, each of these uses one core most of the time.
+    let (started, clippy) = (Instant::now(), clippy_job());
+    let tests = std::thread::scope(|scope| {
+        let clippy = scope.spawn(|| (clippy.run(), started.elapsed()));
+        lint_sources(&mut report);
+        let (linted, elapsed) = clippy.join().expect("jobs do not panic");
+        report.background_step("clippy", elapsed, vec![linted]);
+        build_unless_failed(&mut report)
+    });
+    if let Some(tests) = tests {
         let jobs: Vec<Job> = tests.iter().filter(|test| test.is_quick()).map(Test::job).collect();
         run_step(&mut report, "unit tests and main requests", &jobs, 2 * cores());
         let others = tests.len() - jobs.len();
@@ -34,44 +70,56 @@ pub(crate) fn run_quick() -> Done {
 
 /// Everything that decides whether a change is accepted.
 pub(crate) fn run(without_compat: bool) -> Done {
-    let mut report = Report::of_check();
+    let mut report = Report::of_check(GATE_BUDGETS);
     lint_sources(&mut report);
     let Some(tests) = build_unless_failed(&mut report) else { return report.finish() };
-    let jobs_of = |group: Group| -> Vec<Job> {
-        tests.iter().filter(|test| test.group() == group).map(Test::job).collect()
-    };
-    run_step(&mut report, "unit tests and criterion benches", &jobs_of(Group::Unit), cores() + 1);
+    let jobs_of =
+        |group: Group| tests.iter().filter(move |test| test.group() == group).map(Test::job);
     let derived = report.step("derive seeds from the commit", |report| {
         test_plan::seed_jobs(&tests, seed_of_commit(report))
     });
-    let simulations: Vec<Job> =
-        derived.into_iter().flatten().chain(jobs_of(Group::Simulation)).collect();
-    run_step(&mut report, "simulations", &simulations, cores());
+    // The longest jobs start first.
+    let computing = [clippy_job()].into_iter().chain(derived.into_iter().flatten());
+    let computing = computing.chain(jobs_of(Group::Simulation)).map(Job::at_low_priority);
+    // Some unit tests use real timers, so they keep their priority, and come last.
+    let computing: Vec<Job> = computing.chain(jobs_of(Group::Unit)).collect();
     let mut processes = Vec::new();
     match without_compat {
         true => report.skip("real clients: --without-compat was given".to_owned()),
-        // The longest jobs start first.
         false => processes.extend(CLIENT_VERBS.map(prebuilt)),
     }
     processes.extend(jobs_of(Group::Process));
-    processes.extend(tests.iter().filter_map(Test::job_as_cluster_of_one));
-    processes.extend(epoll_jobs(&mut report, tests.iter().filter(|t| t.runs_on_epoll_in_gate())));
-    // These jobs mostly wait, so clippy gets the idle processor time.
-    let clippy = Job::new("clippy", "nice", &[&["-n", "19", "cargo"], &CLIPPY[..]].concat());
-    let clippy = std::thread::scope(|scope| {
-        let clippy = scope.spawn(|| clippy.run());
-        run_step(&mut report, "real clients and process-level tests", &processes, 2 * cores() + 1);
-        clippy.join().expect("jobs do not panic")
+    processes.extend(test_plan::gate_jobs_as_cluster_of_one(&tests));
+    processes.extend(epoll_jobs(&mut report, test_plan::on_epoll_in_gate(&tests)));
+    // The process-level tests mostly wait, so the computing jobs get the idle processor time.
+    std::thread::scope(|scope| {
+        let started = Instant::now();
+        let computed = scope.spawn(move || (run_all(&computing, cores() + 1), started.elapsed()));
+        run_step(&mut report, PROCESSES, &processes, 2 * cores() + 1);
+        let (jobs, elapsed) = computed.join().expect("jobs do not panic");
+        report.background_step(BACKGROUND, elapsed, jobs);
     });
-    report.background_step(clippy);
-    let sensitive = jobs_of(Group::TimingSensitive);
-    run_step(&mut report, "timing-sensitive tests", &sensitive, cores() + 1);
-    run_step(&mut report, "loadgen as a program", &jobs_of(Group::Exclusive), 1);
+    let sensitive: Vec<Job> = jobs_of(Group::TimingSensitive).collect();
+    run_step(&mut report, "timing-sensitive tests", &sensitive, cores() + 2);
     if !without_compat {
         run_step(&mut report, "loadgen against librdkafka", &[prebuilt(&["fidelity"])], 1);
     }
     run_step(&mut report, "work counts", &[prebuilt(&["bench", "--counts"])], 1);
     report.finish()
+}
+
+/// Lints the workspace. The comparators add 42 crates and change the features of others, so they are
+/// linted only for the 100 commits after a change to them, and by the long check.
+fn clippy_job() -> Job {
+    let are_unchanged =
+        steps::works("git", &["diff", "--quiet", "HEAD~100", "--", "benches/comparators"]);
+    clippy(!are_unchanged)
+}
+
+pub(crate) fn clippy(with_comparators: bool) -> Job {
+    let exclusion = if with_comparators { "" } else { "--exclude comparators" };
+    let line = format!("clippy --workspace {exclusion} --all-targets --quiet -- -D warnings");
+    Job::new("clippy", "cargo", &line.split_whitespace().collect::<Vec<_>>())
 }
 
 /// A subcommand that uses the programs which the test build has produced.

@@ -40,7 +40,6 @@ pub(crate) enum Status {
 pub(crate) struct Finished {
     pub(crate) name: String,
     pub(crate) status: Status,
-    pub(crate) elapsed: Duration,
     pub(crate) output: String,
     pub(crate) log: PathBuf,
 }
@@ -96,6 +95,13 @@ impl Job {
         Self { denies_io_uring: true, ..self }.labelled("epoll")
     }
 
+    /// Lets the job use only the processor time that other jobs leave.
+    pub(crate) fn at_low_priority(mut self) -> Self {
+        let program = std::mem::replace(&mut self.program, "nice".into());
+        self.args.splice(..0, ["-n".to_owned(), "19".to_owned(), program.display().to_string()]);
+        self
+    }
+
     /// Stops the job at `deadline` without failing it. It does not start after the deadline.
     pub(crate) fn until(self, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..self }
@@ -121,7 +127,7 @@ impl Job {
             println!("    {word} in {:.0} s: {}", elapsed.as_secs_f64(), self.name);
         }
         let output = String::from_utf8_lossy(&std::fs::read(&log).unwrap_or_default()).into_owned();
-        Finished { name: self.name.clone(), status, elapsed, output, log }
+        Finished { name: self.name.clone(), status, output, log }
     }
 
     /// The output goes to a file: a broker that outlives its test would keep a pipe open.

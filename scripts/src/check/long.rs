@@ -14,8 +14,10 @@ const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 /// A part of the long check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// Every test that does I/O, on io_uring and on epoll, and the real clients on epoll
+    /// Every test that does I/O, on io_uring and on epoll, the real clients on epoll, and the tests of single responses against a cluster of one
     Backends,
+    /// The tests of loadgen that need the whole machine: faults, stalls and overload
+    Loadgen,
     /// `cargo install` and the release archive, each running the main job, and the container image
     Install,
     /// Upgrades from the binaries of every release, and their flags, JSON fields, metrics and API versions
@@ -24,7 +26,7 @@ pub(crate) enum Part {
     Alerts,
     /// Tiered storage on a real S3 server, through crashes and a restore
     Tiered,
-    /// Instruction counts against the baseline, and criterion against the last release
+    /// Instruction counts against the baseline, criterion against the last release, and clippy on the comparators
     Criterion,
     /// Apache Kafka as a peer, its Java clients and its tools
     Java,
@@ -46,6 +48,8 @@ enum Step {
     /// A subcommand of xtask, and the programs that it needs.
     Xtask(&'static [&'static str], &'static [&'static str]),
     Backends,
+    Loadgen,
+    Comparators,
     Fuzz,
     Mutants,
     Seeds,
@@ -60,6 +64,7 @@ impl Part {
         use Step::Xtask;
         match self {
             Self::Backends => vec![Step::Backends],
+            Self::Loadgen => vec![Step::Loadgen],
             Self::Install => vec![
                 Xtask(&["install-test"], &["git"]),
                 Xtask(&["image-test"], &["python3", "kcat", "ip", "openssl", "keytool"]),
@@ -70,6 +75,7 @@ impl Part {
             Self::Criterion => vec![
                 Xtask(&["bench", "--check"], &["valgrind"]),
                 Xtask(&["bench", "--compare", LAST_RELEASE], &["git"]),
+                Step::Comparators,
             ],
             Self::Java => vec![
                 Xtask(&["compat", "java-groups"], JAVA),
@@ -135,14 +141,14 @@ pub(crate) fn verbs(parts: &[Part]) -> Vec<&'static [&'static str]> {
             needs.iter().all(|program| is_installed(program)).then_some(args)
         }
         Step::Backends => Some(&["compat"][..]),
-        Step::Fuzz | Step::Mutants | Step::Seeds => None,
+        Step::Loadgen | Step::Comparators | Step::Fuzz | Step::Mutants | Step::Seeds => None,
     };
     parts.iter().flat_map(|part| part.steps()).filter_map(verb).collect()
 }
 
 /// Runs `parts`. The budget starts after the build.
 pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Done {
-    let mut report = Report::of_check();
+    let mut report = Report::of_check(&[]);
     let Some(tests) = gate::build_unless_failed(&mut report) else { return report.finish() };
     let seed = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let deadline = Instant::now() + budget;
@@ -156,6 +162,12 @@ pub(crate) fn run(parts: &[Part], budget: Duration, mutants: Option<&str>) -> Do
                 None => run_within(&mut report, prebuilt(args), left),
             },
             Step::Backends => run_on_both_backends(&mut report, &tests, deadline),
+            Step::Loadgen => {
+                let alone = tests.iter().filter(|test| test.group() == Group::Exclusive);
+                let jobs: Vec<Job> = alone.map(|test| test.job().until(deadline)).collect();
+                run_step(&mut report, "loadgen with the whole machine", &jobs, 1);
+            }
+            Step::Comparators => run_within(&mut report, gate::clippy(true), left),
             Step::Fuzz => run_fuzz_tests(&mut report, &tests, seed, deadline),
             Step::Mutants => {
                 let seconds = format!("{}s", share.as_secs().max(1));
@@ -195,6 +207,9 @@ fn run_on_both_backends(report: &mut Report, tests: &[Test], deadline: Instant) 
         let jobs: Vec<Job> = jobs.map(|job| job.until(deadline)).collect();
         run_step(report, &format!("{name} on both back ends"), &jobs, width);
     }
+    let as_cluster = tests.iter().filter_map(Test::job_as_cluster_of_one);
+    let jobs: Vec<Job> = as_cluster.map(|job| job.until(deadline)).collect();
+    run_step(report, "responses of a cluster of one", &jobs, 2 * cores());
     let left = deadline.saturating_duration_since(Instant::now());
     run_within(report, prebuilt(&["compat"]).without_io_uring(), left);
 }

@@ -8,24 +8,36 @@ use std::time::{Duration, Instant};
 /// Lines of a failed job's output that the summary repeats.
 const TAIL_LINES: usize = 60;
 
+/// The name of each step, and its time budget in seconds.
+pub(crate) type Budgets = &'static [(&'static str, u64)];
+
 /// Collects results while a check runs.
 pub(crate) struct Report {
     started: Instant,
     steps: Vec<(String, Duration, bool)>,
+    /// The seconds that a step may take before the summary names it.
+    budgets: Budgets,
     passed: usize,
     failures: Vec<String>,
     skipped: Vec<String>,
 }
 
 impl Report {
-    fn new() -> Self {
+    fn new(budgets: Budgets) -> Self {
         let started = Instant::now();
-        Self { started, steps: Vec::new(), passed: 0, failures: Vec::new(), skipped: Vec::new() }
+        Self {
+            started,
+            budgets,
+            steps: Vec::new(),
+            passed: 0,
+            failures: Vec::new(),
+            skipped: Vec::new(),
+        }
     }
 
     /// A report that starts with the installation of tools, and with a missing namespace.
-    pub(crate) fn of_check() -> Self {
-        let (mut report, elapsed) = (Self::new(), isolation::install_time());
+    pub(crate) fn of_check(budgets: Budgets) -> Self {
+        let (mut report, elapsed) = (Self::new(budgets), isolation::install_time());
         report.started -= elapsed;
         report.steps.push(("tools".to_owned(), elapsed, true));
         report.skipped.extend(isolation::denial().map(|why| format!("network isolation: {why}")));
@@ -46,11 +58,18 @@ impl Report {
         result.ok()
     }
 
-    /// Records a step that ran in the background as a single job.
-    pub(crate) fn background_step(&mut self, job: Finished) {
-        let is_fine = !matches!(job.status, Status::Failed(_));
-        self.steps.push((format!("{} (in the background)", job.name), job.elapsed, is_fine));
-        self.record(vec![job]);
+    /// Records a step that ran beside another one.
+    pub(crate) fn background_step(&mut self, name: &str, elapsed: Duration, jobs: Vec<Finished>) {
+        let failures = self.failures.len();
+        self.record(jobs);
+        self.steps.push((name.to_owned(), elapsed, self.failures.len() == failures));
+    }
+
+    /// The budget of a step. A check that has budgets has one for every step.
+    fn budget(&self, step: &str) -> Option<Duration> {
+        let budget = self.budgets.iter().find(|(name, _)| *name == step);
+        assert!(budget.is_some() || self.budgets.is_empty(), "the step {step:?} has a budget");
+        budget.map(|(_, seconds)| Duration::from_secs(*seconds))
     }
 
     /// Records the results of jobs. A job that skipped any part does not count as passed.
@@ -97,11 +116,19 @@ impl Report {
             text += &format!("\nFAILED {failure}\n");
         }
         text += "\nTime of each step:\n";
-        for (name, elapsed, is_fine) in &self.steps {
+        let (total, mut slow) = (("total".to_owned(), self.started.elapsed(), true), String::new());
+        for (name, elapsed, is_fine) in self.steps.iter().chain([&total]) {
             let mark = if *is_fine { "" } else { " (FAILED)" };
-            text += &format!("{:>8.1} s  {name}{mark}\n", elapsed.as_secs_f64());
+            let (seconds, budget) = (elapsed.as_secs_f64(), self.budget(name));
+            let of =
+                budget.map_or_else(String::new, |budget| format!(" of {:>4} s", budget.as_secs()));
+            text += &format!("{seconds:>8.1} s{of}  {name}{mark}\n");
+            if let Some(budget) = budget.filter(|budget| elapsed > budget) {
+                let budget = budget.as_secs();
+                slow += &format!("Over its budget: {name} took {seconds:.1} s of {budget} s.\n");
+            }
         }
-        text += &format!("{:>8.1} s  total\n\n", self.started.elapsed().as_secs_f64());
+        text += &format!("\n{slow}");
         text += if self.skipped.is_empty() { "Nothing was skipped.\n" } else { "Skipped:\n" };
         for skipped in &self.skipped {
             text += &format!("    {skipped}\n");
@@ -117,12 +144,12 @@ mod tests {
 
     fn job(name: &str, status: Status, output: &str) -> Finished {
         let (name, output) = (name.to_owned(), output.to_owned());
-        Finished { name, status, output, elapsed: Duration::ZERO, log: "log".into() }
+        Finished { name, status, output, log: "log".into() }
     }
 
     #[test]
     fn a_skipped_test_is_listed_and_does_not_count_as_passed() {
-        let mut report = Report::new();
+        let mut report = Report::new(&[]);
         report.record(vec![
             job("plain", Status::Passed, "ok"),
             job("xfs", Status::Passed, "test xfs ... skipped: mkfs.xfs is missing\nok"),
@@ -136,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_failed_job_fails_its_step_and_the_check() {
-        let mut report = Report::new();
+        let mut report = Report::new(&[]);
         report.step("tests", |report| {
             report.record(vec![job("bad", Status::Failed("exit 101".to_owned()), "left != right")]);
             Ok(())
@@ -144,5 +171,16 @@ mod tests {
         let summary = report.summary();
         assert!(summary.contains("left != right") && summary.contains("tests (FAILED)"));
         assert!(report.finish().is_err());
+    }
+
+    #[test]
+    fn step_over_its_budget_is_named_but_does_not_fail_the_check() {
+        let mut report = Report::new(&[("slow", 5), ("fast", 5), ("total", u64::MAX)]);
+        report.background_step("slow", Duration::from_secs(6), Vec::new());
+        report.background_step("fast", Duration::from_secs(5), Vec::new());
+        let summary = report.summary();
+        let named: Vec<&str> = summary.lines().filter(|line| line.starts_with("Over")).collect();
+        assert_eq!(named, ["Over its budget: slow took 6.0 s of 5 s."]);
+        assert!(report.finish().is_ok());
     }
 }

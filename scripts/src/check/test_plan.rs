@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use testkit::Command;
 
-/// Modules of the `process` binary that the gate also runs on the epoll back end.
+/// Modules of the `process` binary of which the gate repeats a sample on the epoll back end.
 const ON_EPOLL: [&str; 10] = [
     "answers",
     "cluster",
@@ -24,6 +24,8 @@ const ON_EPOLL: [&str; 10] = [
 /// broker does.
 const AS_CLUSTER_OF_ONE: [&str; 6] =
     ["answers", "bad_input", "fetch", "groups", "share_groups", "transactions"];
+/// The gate repeats every sixth test of such a module, and the long check repeats all.
+const GATE_REPEATS_ONE_IN: usize = 6;
 /// Modules that the quick check runs.
 const QUICK: [&str; 8] = [
     "admin",
@@ -37,7 +39,7 @@ const QUICK: [&str; 8] = [
 ];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
 const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
-/// The package and the binary of `Group::Exclusive`.
+/// The package and the binary whose ignored tests are `Group::Exclusive`.
 const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
 /// from which on it also asserts how often every kind of fault occurred.
@@ -64,7 +66,7 @@ pub(crate) enum Group {
     Process,
     /// Tests that start real processes and compare timings.
     TimingSensitive,
-    /// A binary that runs alone and as a whole, because its tests share a lock on the machine.
+    /// Tests that need the whole machine. The long check runs them one at a time.
     Exclusive,
 }
 
@@ -76,15 +78,16 @@ pub(crate) struct Test {
     name: String,
     executable: PathBuf,
     dir: PathBuf,
+    is_exclusive: bool,
 }
 
 impl Test {
     pub(crate) fn group(&self) -> Group {
         match (self.package.as_str(), self.target.as_str()) {
             ("sim" | "sim_cluster", _) => Group::Simulation,
-            EXCLUSIVE => Group::Exclusive,
+            _ if self.is_exclusive => Group::Exclusive,
             ("loadgen", "integration") if self.module() == "outputs" => Group::Process,
-            ("loadgen", "integration") => Group::TimingSensitive,
+            ("loadgen", "integration" | "program") => Group::TimingSensitive,
             _ if self.is_in(&TIMING_SENSITIVE) => Group::TimingSensitive,
             ("weir", "process" | "allocations") => Group::Process,
             _ => Group::Unit,
@@ -107,10 +110,6 @@ impl Test {
         self.group() == Group::Unit && self.name.contains("fuzz")
     }
 
-    pub(crate) fn runs_on_epoll_in_gate(&self) -> bool {
-        self.is_in(&ON_EPOLL) || (self.package.as_str(), self.module()) == ("runtime", "runtime")
-    }
-
     /// Whether the test can use real sockets or files, so that the back end matters.
     pub(crate) fn does_io(&self) -> bool {
         let packages = [
@@ -130,7 +129,7 @@ impl Test {
     pub(crate) fn job(&self) -> Job {
         let name = format!("{}/{} {}", self.package, self.target, self.name);
         let args: &[&str] = match self.group() {
-            Group::Exclusive => &["--nocapture", "--test-threads=3"],
+            Group::Exclusive => &["--exact", &self.name, "--nocapture", "--ignored"],
             _ if self.name.is_empty() => &[],
             _ => &["--exact", &self.name, "--nocapture"],
         };
@@ -141,6 +140,23 @@ impl Test {
         let job = || self.job().env("WEIR_CLUSTER_OF_ONE", 1).labelled("cluster of one");
         self.is_in(&AS_CLUSTER_OF_ONE).then(job)
     }
+}
+
+/// The first test of each of `modules`, and every `GATE_REPEATS_ONE_IN`th after it.
+fn sample<'t>(tests: &'t [Test], modules: &'t [&str]) -> impl Iterator<Item = &'t Test> {
+    let of = |module| tests.iter().filter(move |test| test.is_in(&[module]));
+    modules.iter().copied().flat_map(move |module| of(module).step_by(GATE_REPEATS_ONE_IN))
+}
+
+/// The tests that the gate repeats on epoll.
+pub(crate) fn on_epoll_in_gate(tests: &[Test]) -> impl Iterator<Item = &Test> {
+    let is_of_runtime = |test: &&Test| (&*test.package, test.module()) == ("runtime", "runtime");
+    sample(tests, &ON_EPOLL).chain(tests.iter().filter(is_of_runtime))
+}
+
+/// The tests that the gate repeats against a cluster of one node.
+pub(crate) fn gate_jobs_as_cluster_of_one(tests: &[Test]) -> impl Iterator<Item = Job> {
+    sample(tests, &AS_CLUSTER_OF_ONE).filter_map(Test::job_as_cluster_of_one)
 }
 
 /// One batch of seeds for every simulation, starting at the seed `from`.
@@ -189,9 +205,14 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
         // The benches of one binary share their set-up and their assertions, so they are one job.
         let is_bench = message["target"]["kind"][0] == "bench";
         let package = dir.file_name().unwrap_or_default().to_string_lossy();
-        let is_whole = is_bench || (&*package, target) == EXCLUSIVE;
-        let names = if is_whole { vec![String::new()] } else { names_in(executable, dir)? };
-        tests.extend(names.into_iter().map(|name| Test {
+        let names = match is_bench {
+            true => vec![(String::new(), false)],
+            false => names_in(executable, dir)?,
+        };
+        let runs =
+            |(_, is_ignored): &(String, bool)| !is_ignored || (&*package, target) == EXCLUSIVE;
+        tests.extend(names.into_iter().filter(runs).map(|(name, is_exclusive)| Test {
+            is_exclusive,
             package: package.to_string(),
             target: target.to_owned(),
             name,
@@ -207,10 +228,11 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
     }
 }
 
-/// The names of the tests in a binary that are not ignored.
-fn names_in(executable: &str, dir: &Path) -> Result<Vec<String>, String> {
+/// The name of each test in a binary, and whether it is ignored.
+fn names_in(executable: &str, dir: &Path) -> Result<Vec<(String, bool)>, String> {
     let ignored = list(executable, dir, &["--ignored"])?;
-    Ok(list(executable, dir, &[])?.into_iter().filter(|name| !ignored.contains(name)).collect())
+    let marked = |name: String| (name.clone(), ignored.contains(&name));
+    Ok(list(executable, dir, &[])?.into_iter().map(marked).collect())
 }
 
 fn list(executable: &str, dir: &Path, flags: &[&str]) -> Result<Vec<String>, String> {
