@@ -172,7 +172,18 @@ fn worse(committed: &Counts, measured: &Counts) -> Vec<String> {
 /// Builds `steps`, and `counts` beside it; where `steps` is.
 fn build(tree: &Path, target: &Path) -> Result<PathBuf, String> {
     let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--quiet", "-p", "benches", "--bin", "steps"]);
+    // With loadgen, cargo chooses the features of the installed programs and reuses their engine.
+    cargo.args([
+        "build",
+        "--release",
+        "--quiet",
+        "-p",
+        "benches",
+        "-p",
+        "loadgen",
+        "--bin",
+        "steps",
+    ]);
     cargo.args(["--bin", "counts", "--target-dir"]).arg(target);
     said(cargo.current_dir(tree))?;
     Ok(target.join("release/steps"))

@@ -11,32 +11,33 @@ use std::time::Instant;
 /// The budgets are for two cores. Those of the gate are for a clean clone.
 const GATE_BUDGETS: Budgets = &[
     ("tools", 75),
-    ("tidy", 20),
+    ("tidy", 25),
     ("fmt", 10),
     ("ruff and mypy", 10),
-    ("build", 600),
+    ("build", 540),
     ("derive seeds from the commit", 1),
-    (PROCESSES, 330),
-    (BACKGROUND, 400),
+    (PROCESSES, 270),
+    (COMPUTING, 420),
+    (BACKGROUND_CLIPPY, 540),
     ("timing-sensitive tests", 150),
     ("loadgen against librdkafka", 30),
-    ("work counts", 15),
+    ("work counts", 20),
     ("total", 1200),
 ];
 /// The budgets after a change of one line in `broker`.
 const QUICK_BUDGETS: Budgets = &[
     ("tools", 5),
-    ("tidy", 20),
+    ("tidy", 25),
     ("fmt", 10),
     ("ruff and mypy", 10),
     ("clippy", 45),
     ("build", 60),
-    ("unit tests and main requests", 60),
+    ("unit tests and main requests", 50),
     ("total", 120),
 ];
 const PROCESSES: &str = "real clients and process-level tests";
-const BACKGROUND: &str =
-    "clippy, simulations, unit tests and criterion benches (beside the step above)";
+const COMPUTING: &str = "simulations, unit tests and criterion benches (in the background)";
+const BACKGROUND_CLIPPY: &str = "clippy (in the background)";
 
 /// The verbs of the gate that use real clients.
 pub(crate) const CLIENT_VERBS: [&[&str]; 3] = [&["compat"], &["procedures"], &["configurations"]];
@@ -79,8 +80,8 @@ pub(crate) fn run(without_compat: bool) -> Done {
         test_plan::seed_jobs(&tests, seed_of_commit(report))
     });
     // The longest jobs start first.
-    let computing = [clippy_job()].into_iter().chain(derived.into_iter().flatten());
-    let computing = computing.chain(jobs_of(Group::Simulation)).map(Job::at_low_priority);
+    let computing = derived.into_iter().flatten().chain(jobs_of(Group::Simulation));
+    let computing = computing.map(Job::at_low_priority);
     // Some unit tests use real timers, so they keep their priority, and come last.
     let computing: Vec<Job> = computing.chain(jobs_of(Group::Unit)).collect();
     let mut processes = Vec::new();
@@ -91,16 +92,19 @@ pub(crate) fn run(without_compat: bool) -> Done {
     processes.extend(jobs_of(Group::Process));
     processes.extend(test_plan::gate_jobs_as_cluster_of_one(&tests));
     processes.extend(epoll_jobs(&mut report, test_plan::on_epoll_in_gate(&tests)));
-    // The process-level tests mostly wait, so the computing jobs get the idle processor time.
+    let sensitive: Vec<Job> = jobs_of(Group::TimingSensitive).collect();
+    // The tests that start processes mostly wait, so the other jobs get the idle processor time.
     std::thread::scope(|scope| {
         let started = Instant::now();
-        let computed = scope.spawn(move || (run_all(&computing, cores() + 1), started.elapsed()));
+        let linted = scope.spawn(move || (clippy_job().at_low_priority().run(), started.elapsed()));
+        let computed = scope.spawn(move || (run_all(&computing, cores()), started.elapsed()));
         run_step(&mut report, PROCESSES, &processes, 2 * cores() + 1);
         let (jobs, elapsed) = computed.join().expect("jobs do not panic");
-        report.background_step(BACKGROUND, elapsed, jobs);
+        report.background_step(COMPUTING, elapsed, jobs);
+        run_step(&mut report, "timing-sensitive tests", &sensitive, cores() + 2);
+        let (job, elapsed) = linted.join().expect("jobs do not panic");
+        report.background_step(BACKGROUND_CLIPPY, elapsed, vec![job]);
     });
-    let sensitive: Vec<Job> = jobs_of(Group::TimingSensitive).collect();
-    run_step(&mut report, "timing-sensitive tests", &sensitive, cores() + 2);
     if !without_compat {
         run_step(&mut report, "loadgen against librdkafka", &[prebuilt(&["fidelity"])], 1);
     }

@@ -37,6 +37,12 @@ const QUICK: [&str; 8] = [
     "reference",
     "transactions",
 ];
+/// Unit tests that the quick check omits: exhaustive ones, and the one that repeats its tidy step.
+const SLOW_UNIT_TESTS: [&str; 3] = [
+    "check::tidy::tests::the_checkout_is_tidy",
+    "directories::a_move_that_is_stopped_at_any_step_loses_nothing",
+    "record_walk::tests::what_clients_write_is_what_its_header_says",
+];
 /// Modules that compare latencies or memory, and therefore run without other work beside them.
 const TIMING_SENSITIVE: [&str; 4] = ["attacks", "memory_limit", "overload", "slices"];
 /// The package and the binary whose ignored tests are `Group::Exclusive`.
@@ -103,7 +109,7 @@ impl Test {
     }
 
     pub(crate) fn is_quick(&self) -> bool {
-        self.group() == Group::Unit || self.is_in(&QUICK)
+        self.group() == Group::Unit && !SLOW_UNIT_TESTS.contains(&&*self.name) || self.is_in(&QUICK)
     }
 
     pub(crate) fn is_fuzz(&self) -> bool {
@@ -221,6 +227,11 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
         }));
     }
     tests.sort_by_key(|test| (test.package.clone(), test.target.clone()));
+    if let Some(name) =
+        SLOW_UNIT_TESTS.iter().find(|name| tests.iter().all(|test| test.name != **name))
+    {
+        return Err(format!("the test plan names {name}, which does not exist"));
+    }
     let modules = [&ON_EPOLL[..], &AS_CLUSTER_OF_ONE, &QUICK, &TIMING_SENSITIVE].concat();
     match modules.iter().find(|module| !tests.iter().any(|test| test.is_in(&[module]))) {
         Some(module) => Err(format!("the test plan names {module}, which has no tests")),
