@@ -81,8 +81,9 @@ impl KeySetSource {
                 Location::File(path)
             }
             (None, Some(scheme @ ("http" | "https"))) => {
-                let tls = || Reloadable::new(&tls_settings(login), client_config).map(Box::new);
-                let tls = (scheme == "https").then(tls).transpose()?;
+                let tls = Reloadable::new(&tls_settings(login), client_config).map(Box::new);
+                // An http URL needs TLS only if it redirects, so it starts even without a truststore.
+                let tls = if scheme == "https" { Some(tls?) } else { tls.ok() };
                 Location::Http(HttpRequest::get(url)?.without_retries(), tls)
             }
             _ => return Err("the URL must start with https://, http:// or file:".to_owned()),
@@ -126,4 +127,19 @@ pub(crate) fn is_untrusted(why: &str) -> bool {
 /// Says where the truststore of a provider is set, which differs from that of a broker.
 pub(crate) fn with_jaas_remedy(why: String) -> String {
     if is_untrusted(&why) { why + ", as an option in sasl.jaas.config" } else { why }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn http_url_keeps_the_truststore_of_its_jaas_entry_for_a_redirect_to_https() {
+        let pem =
+            rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap().cert.pem();
+        let mut login = Login::read("Module required;").unwrap();
+        login.options.insert("ssl.truststore.certificates".to_owned(), pem);
+        let source = KeySetSource::new("http://localhost/keys", &login).unwrap();
+        assert!(matches!(source.location, Location::Http(_, Some(_))));
+    }
 }

@@ -35,13 +35,25 @@ pub enum ConnectError {
     Handshake(io::Error),
 }
 
+impl ConnectError {
+    /// Whether the handshake failed as it does on a port without TLS.
+    #[must_use]
+    pub fn suggests_plaintext(&self) -> bool {
+        let Self::Handshake(error) = self else { return false };
+        let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        error.kind() == io::ErrorKind::UnexpectedEof
+            || matches!(cause, Some(rustls::Error::InvalidMessage(_)))
+    }
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Connect(server, cause) => write!(out, "cannot connect to {server}: {cause}"),
             Self::Io(error) => write!(out, "the connection failed: {error}"),
             Self::Closed => out.write_str("the connection closed before the response was complete"),
-            Self::Malformed | Self::HeadTooLarge => out.write_str(
+            Self::HeadTooLarge => out.write_str("the response has too many or too large headers"),
+            Self::Malformed => out.write_str(
                 "the response is not valid HTTP; check the scheme and the port of the endpoint",
             ),
             Self::BodyTooLarge(bytes) => write!(out, "the response exceeds {bytes} bytes"),

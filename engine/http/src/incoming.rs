@@ -9,7 +9,7 @@ use std::rc::Rc;
 use transport::Stream;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-const HEADERS_MAX: usize = 100;
+const HEADERS_MAX: usize = 256;
 const RECEIVE_CHUNK_BYTES: usize = 256 * 1024;
 const SPARE_CHUNKS: usize = 4;
 

@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::describe_error;
 use transport::tls::client_config;
+use transport::{TRUSTSTORE_REMEDY, describe_error};
 
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The default time for a request with all its retries and redirects.
@@ -21,6 +21,7 @@ const USER_AGENT: &str = concat!("weir/", env!("CARGO_PKG_VERSION"));
 const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 const RETRIES_MAX: u32 = 6;
 const REDIRECTS_MAX: u32 = 10;
+const SYSTEM_TRUST_REMEDY: &str = "; set SSL_CERT_FILE to a PEM file with the issuing CA";
 /// The error codes of a token endpoint (RFC 6749, section 5.2).
 const OAUTH_ERRORS: [&str; 6] = [
     "invalid_request",
@@ -37,7 +38,7 @@ const OAUTH_ERRORS: [&str; 6] = [
 /// As `HttpRequest::send`.
 pub async fn http_get(address: &str, path: &str) -> Result<String, String> {
     let request = HttpRequest::get(address)?.path(path).timeout(Duration::from_secs(5));
-    request.send(None).await
+    request.send_with_system_trust().await
 }
 
 /// A request that is safe to repeat. It follows redirects and retries temporary failures.
@@ -51,6 +52,8 @@ pub struct HttpRequest {
     retries_max: u32,
     /// Whether the server may have been sent a secret, which its error text could repeat.
     has_secret: bool,
+    /// The advice for a certificate that is not trusted.
+    trust_remedy: &'static str,
 }
 
 struct Response {
@@ -76,6 +79,7 @@ impl HttpRequest {
             timeout: TIMEOUT,
             retries_max: RETRIES_MAX,
             has_secret,
+            trust_remedy: TRUSTSTORE_REMEDY,
         })
     }
 
@@ -118,6 +122,14 @@ impl HttpRequest {
     #[must_use]
     pub fn authorization(self, header: String) -> Self {
         Self { authorization: Some(header), has_secret: true, ..self }
+    }
+
+    /// As `send`, for a server to which no `ssl.*` setting applies.
+    ///
+    /// # Errors
+    /// As `send`.
+    pub async fn send_with_system_trust(self) -> Result<String, String> {
+        Self { trust_remedy: SYSTEM_TRUST_REMEDY, ..self }.send(None).await
     }
 
     /// Sends the request and returns the body of the response. For https it uses `tls`, or else the
@@ -209,7 +221,7 @@ impl HttpRequest {
             status: head.status,
             location: head.headers.get("location").map(str::to_owned),
             retry_after: seconds.map(|seconds| Duration::from_secs(seconds.into())),
-            body: String::from_utf8_lossy(&body).into_owned(),
+            body: String::from_utf8_lossy(&body).trim_start_matches('\u{feff}').to_owned(),
         })
     }
 
@@ -219,8 +231,11 @@ impl HttpRequest {
 
     fn describe_error(&self, error: Error) -> String {
         match error {
+            Error::Connect(_, cause) if cause.suggests_plaintext() => {
+                "the TLS handshake failed; check whether the URL needs http:// instead".to_owned()
+            }
             Error::Io(error) | Error::Connect(_, ConnectError::Handshake(error)) => {
-                describe_error(&error)
+                describe_error(&error).replace(TRUSTSTORE_REMEDY, self.trust_remedy)
             }
             // The caller names the server.
             Error::Connect(_, cause) => cause.to_string(),

@@ -131,6 +131,7 @@ impl Url {
             let directory = self.path.rsplit_once('/').map_or("", |(directory, _)| directory);
             next.set_target(&format!("{directory}/{location}"));
         }
+        next.path = without_dot_segments(&next.path);
         if self.is_tls && !next.is_tls {
             return Err("the server redirects from https to http, which is refused".to_owned());
         }
@@ -155,6 +156,20 @@ impl fmt::Debug for Url {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, out)
     }
+}
+
+/// Resolves `.` and `..` in a path that is empty or starts with a slash (RFC 3986, section 5.2.4).
+fn without_dot_segments(path: &str) -> String {
+    let mut kept = Vec::new();
+    for segment in path.split('/').skip(1) {
+        match segment {
+            "." => {}
+            ".." => drop(kept.pop()),
+            _ => kept.push(segment),
+        }
+    }
+    kept.extend((path.ends_with("/.") || path.ends_with("/..")).then_some(""));
+    format!("/{}", kept.join("/"))
 }
 
 fn default_port(is_tls: bool) -> u16 {
@@ -238,6 +253,8 @@ mod tests {
         for (location, expected, shares) in [
             ("/x?y", "http://h:81/x?y", true),
             ("c", "http://h:81/a/c", true),
+            ("../x/./y?z=..", "http://h:81/x/y?z=..", true),
+            ("../../x//y/..", "http://h:81/x//", true),
             ("?r=http://x", "http://h:81/a/b?r=http://x", true),
             ("https://H/x", "https://h/x", true),
             ("//h:82/x", "http://h:82/x", false),

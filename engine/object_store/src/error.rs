@@ -3,7 +3,7 @@
 use crate::config::CA_FILE;
 use http::ConnectError;
 use rustls::CertificateError::{BadSignature, UnknownIssuer};
-use std::{fmt, io};
+use std::fmt;
 
 /// What a caller can conclude from a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Failure {
 
 impl From<http::Error> for Failure {
     fn from(error: http::Error) -> Self {
-        if let http::Error::Connect(server, ConnectError::Handshake(cause)) = &error
+        if let http::Error::Connect(server, cause) = &error
             && let Some(explanation) = explain_handshake(cause)
         {
             return Self::transient(format!("cannot connect to {server}: {explanation}"));
@@ -84,15 +84,15 @@ impl From<http::Error> for Failure {
     }
 }
 
-fn explain_handshake(error: &io::Error) -> Option<String> {
+fn explain_handshake(failure: &ConnectError) -> Option<String> {
+    let ConnectError::Handshake(error) = failure else { return None };
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     if let Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) = cause {
         return Some(format!(
             "the server's certificate is not trusted; set {CA_FILE} to the certificate of its CA"
         ));
     }
-    let has_closed = error.kind() == io::ErrorKind::UnexpectedEof;
-    (has_closed || matches!(cause, Some(rustls::Error::InvalidMessage(_)))).then(|| {
+    failure.suggests_plaintext().then(|| {
         "the TLS handshake failed; check whether the endpoint needs http:// instead".to_owned()
     })
 }

@@ -102,13 +102,42 @@ impl MetricsServer {
 
 /// Every path returns the metrics.
 fn respond(request: Result<Received, InvalidRequest>, text: &RefCell<String>) -> Response {
-    match request.is_ok_and(|request| request.method == "GET") {
-        true => Response::metrics(Status::Ok, text.borrow().clone()),
-        false => Response::metrics(
+    let (status, text) = match request.as_ref().map(|request| request.method.as_str()) {
+        Ok("GET" | "HEAD") => (Status::Ok, text.borrow().clone()),
+        Ok(_) => (
             Status::MethodNotAllowed,
-            "Only GET is supported.
+            "Only GET and HEAD are supported.
 "
             .to_owned(),
         ),
+        Err(InvalidRequest::Malformed) => (
+            Status::BadRequest,
+            "The request is not HTTP/1.
+"
+            .to_owned(),
+        ),
+        Err(InvalidRequest::TooLarge) => (
+            Status::HeadersTooLarge,
+            "The request is too large.
+"
+            .to_owned(),
+        ),
+    };
+    Response::metrics(status, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_follows_the_method_or_the_fault_of_the_request() {
+        let request = |method: &str| {
+            let [method, path, query] = [method, "/", ""].map(str::to_owned);
+            Ok(Received { method, path, query, headers: Default::default(), body: Vec::new() })
+        };
+        let requests = [request("HEAD"), request("POST"), Err(InvalidRequest::TooLarge)];
+        let statuses = requests.map(|request| respond(request, &RefCell::default()).status);
+        assert_eq!(statuses, [Status::Ok, Status::MethodNotAllowed, Status::HeadersTooLarge]);
     }
 }

@@ -20,7 +20,11 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
         let named = |why: String| {
             Failure::unreachable(format!("--schema-registry {}: {path}: {why}", redacted(url)))
         };
-        let answer = request.clone().path(&path).send(settings.security.tls()).await;
+        let request = request.clone().path(&path);
+        let answer = match settings.security.tls() {
+            Some(tls) => request.send(Some(tls)).await,
+            None => request.send_with_system_trust().await,
+        };
         let answer = answer.map_err(named)?;
         let read: Option<serde_json::Value> = serde_json::from_str(&answer).ok();
         let found = read.and_then(|answer| u32::try_from(answer["id"].as_u64()?).ok());

@@ -112,7 +112,7 @@ fn https_trusts_the_configured_certificates_and_no_others() {
         .with_no_client_auth()
         .with_single_cert(vec![trusted.cert.der().clone()], key)
         .unwrap();
-    let (address, _server) = serve(vec![response("200 OK", "", "fine"); 2], Some(Arc::new(server)));
+    let (address, _server) = serve(vec![response("200 OK", "", "fine"); 3], Some(Arc::new(server)));
     let get = |pem: String| {
         let settings = [("ssl.truststore.certificates".to_owned(), pem)].into();
         let request = HttpRequest::get(&format!("https://{address}")).unwrap();
@@ -121,4 +121,18 @@ fn https_trusts_the_configured_certificates_and_no_others() {
     assert_eq!(get(trusted.cert.pem()).unwrap(), "fine");
     let why = get(other.cert.pem()).unwrap_err();
     assert!(why.contains("ssl.truststore.location"), "{why}");
+    let request = HttpRequest::get(&format!("https://{address}")).unwrap();
+    let sent = Runtime::new(Io::Host).unwrap().block_on(request.send_with_system_trust());
+    let why = sent.unwrap().unwrap_err();
+    assert!(why.contains("SSL_CERT_FILE") || why.contains("no certificate"), "{why}");
+}
+
+#[test]
+fn response_may_have_many_headers_and_a_byte_order_mark() {
+    let headers = |count| "X-Tag: \u{e4}\r\n".repeat(count);
+    let responses = [150, 300].map(|count| response("200 OK", &headers(count), "\u{feff}{}"));
+    let (address, _server) = serve(responses.to_vec(), None);
+    let get = || send(HttpRequest::get(&address).unwrap(), None);
+    assert_eq!(get().unwrap(), "{}");
+    assert!(get().unwrap_err().contains("too many or too large headers"));
 }

@@ -77,6 +77,17 @@ fn request_waits_for_its_own_timeout_and_no_longer() {
 }
 
 #[test]
+fn https_to_a_plaintext_port_names_the_scheme() {
+    simulate(Options::METRICS, async {
+        let request = HttpRequest::get("https://service.test:80").unwrap();
+        let trusted = rcgen::generate_simple_self_signed(vec!["service.test".to_owned()]).unwrap();
+        let settings = [("ssl.truststore.certificates".to_owned(), trusted.cert.pem())].into();
+        let why = request.send(Some(transport::tls::client_config(&settings).unwrap())).await;
+        assert!(why.unwrap_err().ends_with("needs http:// instead"));
+    });
+}
+
+#[test]
 fn request_is_parsed_once_its_head_is_complete() {
     let bytes = b"GET http://proxied/a?b=c HTTP/1.1\r\nHOST: one\r\nHost: two\r\n\r\n";
     assert!((0..bytes.len()).all(|end| Received::parse(&bytes[..end]).unwrap().is_none()));
@@ -89,7 +100,7 @@ fn request_is_parsed_once_its_head_is_complete() {
 fn other_protocols_and_endless_heads_are_rejected() {
     simulate(Options::METRICS, async {
         let long = format!("GET /{}", "a".repeat(Options::METRICS.head_bytes_max - 5));
-        let many = format!("GET / HTTP/1.1\r\n{}", "a: b\r\n".repeat(101));
+        let many = format!("GET / HTTP/1.1\r\n{}", "a: b\r\n".repeat(257));
         for (request, reason) in [("\x16", "Malformed"), (&long, "TooLarge"), (&many, "TooLarge")] {
             let response = response_of(&open(request.as_bytes()).await).await;
             assert!(
