@@ -160,5 +160,6 @@ use testkit::reference_page;
 #[test]
 fn the_reference_page_is_current() {
     let text = reference_page::commands(&command(), &|_| true);
+    let text = text.replace(crate::options::args::VARIABLE_PREFIX, "");
     reference_page::check("loadgen-cli", "The loadgen command", &text);
 }

@@ -20,6 +20,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Unit tests parse flags in their own process, where the developer's variables must not count.
+pub(crate) const VARIABLE_PREFIX: &str = if cfg!(test) { "UNIT_TEST_" } else { "" };
+
+fn variable(name: &str) -> String {
+    format!("{VARIABLE_PREFIX}{name}")
+}
+
 /// The options of one run.
 #[derive(ClapArgs, Clone, Debug, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -41,13 +48,13 @@ pub(crate) struct Args {
     /// Bootstrap servers, HOST:PORT[,..]. If omitted, loadgen starts an embedded broker
     #[arg(
         long,
-        env = "LOADGEN_BOOTSTRAP_SERVER",
+        env = variable("LOADGEN_BOOTSTRAP_SERVER"),
         value_name = "HOST:PORT",
         help_heading = "Cluster"
     )]
     pub(crate) bootstrap_server: Option<String>,
     /// Kafka client properties file for TLS or SASL (security.protocol, ssl.*, sasl.*)
-    #[arg(long, env = "LOADGEN_COMMAND_CONFIG", value_name = "FILE", help_heading = "Cluster")]
+    #[arg(long, env = variable("LOADGEN_COMMAND_CONFIG"), value_name = "FILE", help_heading = "Cluster")]
     #[serde(serialize_with = "file_of")]
     pub(crate) command_config: Option<CommandConfig>,
     /// Topic to use; created if it does not exist [default: loadgen-RUN, deleted afterwards]
@@ -96,7 +103,7 @@ pub(crate) struct Args {
     /// File with the secret shared with the agents (agent --secret)
     #[arg(
         long,
-        env = "LOADGEN_AGENTS_SECRET",
+        env = variable("LOADGEN_AGENTS_SECRET"),
         hide_env_values = true,
         value_name = "FILE",
         help_heading = "Cluster"
@@ -152,7 +159,7 @@ pub(crate) struct Args {
     /// authenticate, use https://USER:PASSWORD@HOST
     #[arg(
         long,
-        env = "LOADGEN_SCHEMA_REGISTRY",
+        env = variable("LOADGEN_SCHEMA_REGISTRY"),
         hide_env_values = true,
         value_name = "URL",
         help_heading = "Load"

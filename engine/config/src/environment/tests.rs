@@ -132,7 +132,7 @@ fn zookeeper_is_accepted_only_for_a_single_broker() {
 #[test]
 fn bitnamis_users_reach_only_their_listeners() {
     let config = config(
-        "KAFKA_CFG_PROCESS_ROLES=broker,controller KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=1@a:3 \
+        "KAFKA_CFG_PROCESS_ROLES=broker,controller KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=1@localhost:3 \
          KAFKA_CFG_LISTENERS=CLIENT://:1,INTERNAL://:2,CONTROLLER://:3 \
          KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT,INTERNAL:SASL_PLAINTEXT,\
          CONTROLLER:SASL_PLAINTEXT KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER \
