@@ -9,9 +9,10 @@ use std::process::Stdio;
 use std::time::Duration;
 use testkit::Command;
 
-/// Set in the confined program: to `LOOPBACK`, or to the reason why it has no namespace.
+/// Set in the confined program: to `LOOPBACK`, or to `DENIED` and the reason.
 const NETWORK: &str = "XTASK_NETWORK";
 const LOOPBACK: &str = "loopback";
+const DENIED: &str = "no namespace: ";
 /// The milliseconds that the installation of tools took, for the summary of a check.
 const INSTALL_MS: &str = "XTASK_INSTALL_MS";
 
@@ -21,14 +22,23 @@ const SET_UP: &str = "(PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && \
     ip address add 127.0.0.2/8 dev lo && { ip address add 2001:db8::1/128 dev lo nodad || true; } 2>/dev/null) \
     && exec \"$@\"";
 
-/// Whether the tools are installed and tests may run.
+/// Whether the tools are installed and tests may run. The variable alone is no proof of a namespace.
 pub(crate) fn is_entered() -> bool {
-    std::env::var_os(NETWORK).is_some()
+    let read = |name| std::fs::read_to_string(format!("/proc/self/net/{name}")).unwrap_or_default();
+    let is_confined = std::env::var(NETWORK).is_ok_and(|state| state == LOOPBACK);
+    is_confined && !has_route(&read("route"), &read("ipv6_route")) || denial().is_some()
+}
+
+/// Whether the kernel's tables have a route through any interface but loopback.
+fn has_route(ipv4: &str, ipv6: &str) -> bool {
+    let of_ipv4 = ipv4.lines().skip(1).filter_map(|line| line.split_whitespace().next());
+    let of_ipv6 = ipv6.lines().filter_map(|line| line.split_whitespace().last());
+    of_ipv4.chain(of_ipv6).any(|interface| interface != "lo")
 }
 
 /// The reason why this program has no namespace of its own, if it has none.
 pub(crate) fn denial() -> Option<String> {
-    std::env::var(NETWORK).ok().filter(|state| state != LOOPBACK)
+    std::env::var(NETWORK).ok()?.strip_prefix(DENIED).map(str::to_owned)
 }
 
 /// The time that the tools took before this program was confined.
@@ -50,7 +60,7 @@ pub(crate) fn enter(install_time: Duration) -> String {
                 "xtask: warning: network namespaces are unavailable ({why}), so tests share this \
                  machine's network; their environment is still cleared"
             );
-            (Command::new(program), why)
+            (Command::new(program), format!("{DENIED}{why}"))
         }
     };
     command.args(std::env::args_os().skip(1)).env(NETWORK, state).env("CARGO_NET_OFFLINE", "true");
@@ -105,10 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn check_runs_its_tests_without_a_route() {
-        if std::env::var(NETWORK).is_ok_and(|state| state == LOOPBACK) {
-            let routes = std::fs::read_to_string("/proc/net/route").unwrap();
-            assert!(routes.lines().count() <= 1, "{routes}");
-        }
+    fn route_through_any_other_interface_disproves_a_namespace() {
+        let (header, local) = ("Iface Destination\n", "0 80 0 00 0 0 0 0 1 lo\n");
+        assert!(!has_route(header, local));
+        assert!(has_route(&format!("{header}eth0 00000000\n"), local));
+        assert!(has_route(header, &local.replace("lo", "eth0")));
     }
 }

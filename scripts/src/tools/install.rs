@@ -38,8 +38,14 @@ pub(crate) fn download(dir: &Path, program: &str, args: &[&str]) -> Done {
         return Ok(());
     }
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    let last = text.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
-    Err(format!("{shown} failed: {last}{}", proxy_remedy()))
+    Err(format!("{shown} failed: {}{}", cause(&text), proxy_remedy()))
+}
+
+/// The first line that reports an error, because a backtrace may follow it, or else the last line.
+fn cause(output: &str) -> &str {
+    let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
+    let error = lines.clone().find(|line| line.to_ascii_lowercase().contains("error"));
+    error.or_else(|| lines.next_back()).unwrap_or_default()
 }
 
 fn proxy_remedy() -> String {
@@ -47,7 +53,7 @@ fn proxy_remedy() -> String {
     let ignored = ignored.filter(|_| std::env::var_os(environment::INSTALL_PROXY).is_none());
     ignored.map_or_else(String::new, |(name, _)| {
         format!(
-            "; installers ignore {}, so set {} instead",
+            " (installers ignore {}; if downloads need a proxy, set {})",
             name.display(),
             environment::INSTALL_PROXY
         )
@@ -113,6 +119,15 @@ mod tests {
         });
         assert_eq!(started.load(SeqCst), 1);
         std::fs::remove_dir_all(home).unwrap();
+    }
+
+    #[test]
+    fn cause_is_the_error_line_and_not_the_backtrace() {
+        assert_eq!(
+            cause("info: x\nerror: no toolchain\n\n  0: <unknown>\n"),
+            "error: no toolchain"
+        );
+        assert_eq!(cause("Reading\nE: no such package\n\n"), "E: no such package");
     }
 
     #[test]
