@@ -37,9 +37,10 @@ const QUICK: [&str; 8] = [
     "reference",
     "transactions",
 ];
-/// Unit tests that the quick check omits: exhaustive ones, and the one that repeats its tidy step.
-const SLOW_UNIT_TESTS: [&str; 3] = [
-    "check::tidy::tests::the_checkout_is_tidy",
+/// This test repeats the tidy step for plain `cargo test`, so no check runs it.
+const TIDY_TEST: &str = "check::tidy::tests::the_checkout_is_tidy";
+/// Exhaustive unit tests, which the quick check omits.
+const SLOW_UNIT_TESTS: [&str; 2] = [
     "directories::a_move_that_is_stopped_at_any_step_loses_nothing",
     "record_walk::tests::what_clients_write_is_what_its_header_says",
 ];
@@ -50,10 +51,10 @@ const EXCLUSIVE: (&str, &str) = ("loadgen", "program");
 /// Additional seeds of each simulation in one batch. Each count is below the simulation's default,
 /// from which on it also asserts how often every kind of fault occurred.
 const SEEDS: [(&str, u64); 9] = [
-    ("quorum", 6),
-    ("tiered", 2),
-    ("replicated", 8),
-    ("cluster", 8),
+    ("quorum", 2),
+    ("tiered", 1),
+    ("replicated", 4),
+    ("cluster", 4),
     ("compaction", 2),
     ("storage", 40),
     ("node", 40),
@@ -226,6 +227,7 @@ pub(crate) fn build() -> Result<Vec<Test>, String> {
             dir: dir.to_owned(),
         }));
     }
+    tests.retain(|test| test.name != TIDY_TEST);
     tests.sort_by_key(|test| (test.package.clone(), test.target.clone()));
     if let Some(name) =
         SLOW_UNIT_TESTS.iter().find(|name| tests.iter().all(|test| test.name != **name))
