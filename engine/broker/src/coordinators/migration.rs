@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use storage::StorageError;
 use storage::directory::catalog::Catalog;
-use storage::directory::data_dir::{DataDir, FORMAT_BEFORE_PLACEMENT, FORMAT_VERSION};
+use storage::directory::data_dir::DataDir;
+use storage::directory::superblock::{FORMAT_BEFORE_PLACEMENT, FORMAT_VERSION};
 
 /// Transactional ids move first, because moving a pending offset updates the record of its transaction.
 const TOPICS: [(&str, StateTopic); 3] = [

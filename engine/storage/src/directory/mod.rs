@@ -13,6 +13,7 @@ pub(crate) mod moves;
 pub mod notes;
 pub(crate) mod open_file;
 pub mod reserve;
+pub mod superblock;
 pub(crate) mod sync_behind;
 pub(crate) mod tenant;
 pub mod topic_changes;

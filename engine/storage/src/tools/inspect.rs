@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
-use crate::directory::data_dir::Superblock;
+use crate::directory::superblock::Superblock;
 use crate::journal::frame::EntryKind;
 use crate::journal::known::KnownJournal;
 use crate::journal::replay::scan;

@@ -5,7 +5,8 @@ use model::crc32c;
 use runtime::simulated::{Disk, Fault, Simulation, Verb};
 use runtime::{Io, Runtime};
 use std::path::Path;
-use storage::directory::data_dir::{DataDir, FORMAT_VERSION};
+use storage::directory::data_dir::DataDir;
+use storage::directory::superblock::FORMAT_VERSION;
 use storage::{KnownJournal, StorageError};
 
 const VERSION_AT: usize = 8;

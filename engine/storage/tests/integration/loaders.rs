@@ -3,7 +3,7 @@
 use model::crc32c;
 use runtime::random::Random;
 use storage::directory::catalog::Catalog;
-use storage::directory::data_dir::Superblock;
+use storage::directory::superblock::Superblock;
 use storage::log::index::SegmentIndex;
 use storage::log::leader_epochs::LeaderEpochs;
 
