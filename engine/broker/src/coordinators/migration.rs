@@ -7,7 +7,7 @@
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::Shard;
-use config::logging::{error, info};
+use config::logging::{error, info, warning};
 use coordinator::{
     CollectedNames, LogRecord, NameRecords, PlannedBatch, StateTopic, legacy_partition_of_name,
     partition_of_name, plan_move,
@@ -22,7 +22,6 @@ use std::rc::Rc;
 use storage::StorageError;
 use storage::directory::catalog::Catalog;
 use storage::directory::data_dir::DataDir;
-use storage::directory::superblock::{FORMAT_BEFORE_PLACEMENT, FORMAT_VERSION};
 
 /// Transactional ids move first, because moving a pending offset updates the record of its transaction.
 const TOPICS: [(&str, StateTopic); 3] = [
@@ -50,10 +49,17 @@ pub(crate) async fn migrate(
 ) -> Result<(), String> {
     if shard.node.is_shadow() {
         // The source may still use the legacy placement, so the copy is migrated when it is promoted.
-        return set_format(shard, dirs, FORMAT_BEFORE_PLACEMENT).await;
+        return set_keys_placed(shard, dirs, false).await;
     }
-    let is_current = dirs.iter().all(|dir| dir.superblock().format_version == FORMAT_VERSION);
-    if is_current || shard.node.is_member() && !forms_cluster {
+    if dirs.iter().all(|dir| dir.superblock().versions.keys_are_placed) {
+        return Ok(());
+    }
+    if shard.node.is_member() && !forms_cluster {
+        // In a cluster the leaders restore such keys (`stranded_offsets`), whatever the format says.
+        // Format 6 lets the previous release open the directory, and the next start tries again.
+        if let Err(why) = set_keys_placed(shard, dirs, true).await {
+            warning!("Failed to record data format 6.", error = why);
+        }
         return Ok(());
     }
     let mut migration =
@@ -65,10 +71,10 @@ pub(crate) async fn migrate(
     }
     let failure = match migration.failure {
         Some(failure) => Some(failure),
-        None => set_format(shard, dirs, FORMAT_VERSION).await.err(),
+        None => set_keys_placed(shard, dirs, true).await.err(),
     };
     let Some(failure) = failure else { return Ok(()) };
-    let cause = format!("the migration to data format {FORMAT_VERSION} is incomplete: {failure}");
+    let cause = format!("the migration to data format 6 is incomplete: {failure}");
     if forms_cluster {
         return Err(format!(
             "{cause}; start the node without process.roles, fix the cause, and then form the cluster"
@@ -85,10 +91,10 @@ pub(crate) async fn migrate(
     Ok(())
 }
 
-async fn set_format(shard: &Shard, dirs: &mut [DataDir], format: u32) -> Result<(), String> {
+async fn set_keys_placed(shard: &Shard, dirs: &mut [DataDir], placed: bool) -> Result<(), String> {
     for (dir, shared) in dirs.iter_mut().zip(&shard.node.dirs) {
         if !shared.health.is_offline() {
-            dir.set_format(format).await.map_err(|error| error.to_string())?;
+            dir.set_keys_placed(placed).await.map_err(|error| error.to_string())?;
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::directory::reserve::{Reserve, with_reserve};
-use crate::directory::superblock::{FORMAT_BEFORE_PLACEMENT, FORMAT_VERSION, Superblock};
+use crate::directory::superblock::{JOURNAL_VERSION, Superblock, Versions};
 use crate::journal::known::{KnownJournal, KnownJournals};
 use model::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use runtime::file::{File, OpenOptions};
@@ -67,13 +67,14 @@ impl DataDir {
         let incarnation = known().map(|superblock| superblock.incarnation).max().unwrap_or(0) + 1;
         let mut opened = Vec::new();
         for (path, (lock, stored, is_damaged)) in locked {
-            let is_upgrade = stored
-                .as_ref()
-                .is_some_and(|stored| stored.format_version < FORMAT_BEFORE_PLACEMENT);
+            let versions = stored.as_ref().map_or(Versions::CURRENT, |stored| stored.versions);
+            let is_upgrade =
+                stored.as_ref().is_some_and(|stored| stored.format_version < versions.format());
             let was_clean = stored.as_ref().is_some_and(|stored| stored.clean);
             let is_new = stored.is_none();
             let superblock = Superblock {
-                format_version: stored.as_ref().map_or(FORMAT_VERSION, Superblock::format_to_write),
+                format_version: versions.format(),
+                versions,
                 generation: stored.as_ref().map_or(0, |stored| stored.generation),
                 cluster_id,
                 node_id,
@@ -126,7 +127,7 @@ impl DataDir {
         let (Some(mut superblock), _) = Self::read_superblock(path).await? else { return Ok(()) };
         superblock.journals = KnownJournals { start: superblock.incarnation, journals };
         // The journal was written as this program does it: older ones are not to read it.
-        superblock.format_version = superblock.format_to_write();
+        superblock.versions.journal = JOURNAL_VERSION;
         for _ in 0..2 {
             Self::store_superblock(path, &mut superblock).await?;
         }
@@ -366,10 +367,8 @@ impl DataDir {
         superblock: &mut Superblock,
     ) -> Result<(), StorageError> {
         superblock.generation += 1;
-        assert!(
-            superblock.format_version >= FORMAT_BEFORE_PLACEMENT,
-            "older layouts are only read"
-        );
+        superblock.format_version = superblock.versions.format();
+        assert!(superblock.versions.journal <= JOURNAL_VERSION, "a newer journal is refused");
         let file = path.join(format!("superblock.{}", superblock.generation % 2));
         let bytes = superblock.encode();
         let found = File::open(&file, OpenOptions::default()).and_then(|file| file.len());
@@ -416,15 +415,33 @@ impl DataDir {
         written
     }
 
-    /// Records the format in both copies of the superblock, so that no older program finds a copy that it accepts.
+    /// Records whether the keys of the internal topics are in their partitions in Kafka.
     ///
     /// # Errors
     /// A write failed.
-    pub async fn set_format(&mut self, version: u32) -> Result<(), StorageError> {
-        assert!((FORMAT_BEFORE_PLACEMENT..=FORMAT_VERSION).contains(&version), "a writable format");
-        if std::mem::replace(&mut self.superblock.format_version, version) != version {
-            self.write_superblock().await?;
-            self.write_superblock().await?;
+    pub async fn set_keys_placed(&mut self, keys_are_placed: bool) -> Result<(), StorageError> {
+        self.set_versions(Versions { keys_are_placed, ..self.superblock.versions }).await
+    }
+
+    /// Records the journal version of this release. It must be durable before the first entry that
+    /// an older release would misread.
+    ///
+    /// # Errors
+    /// A write failed.
+    pub async fn mark_journal_version(&mut self) -> Result<(), StorageError> {
+        self.set_versions(Versions { journal: JOURNAL_VERSION, ..self.superblock.versions }).await
+    }
+
+    /// Writes both copies of the superblock, so that an older release finds none that it accepts.
+    async fn set_versions(&mut self, versions: Versions) -> Result<(), StorageError> {
+        assert!(versions.journal >= self.superblock.versions.journal, "old entries may remain");
+        let before = std::mem::replace(&mut self.superblock.versions, versions);
+        for _ in (0..2).filter(|_| before != versions) {
+            if let Err(error) = self.write_superblock().await {
+                // The next attempt must write both copies again.
+                self.superblock.versions = before;
+                return Err(error);
+            }
         }
         Ok(())
     }

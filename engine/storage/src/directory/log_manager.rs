@@ -809,6 +809,19 @@ pub async fn begin_journals(
     for shard in 0..shards {
         merge(&mut states, on_shard(shard, JournalStep::Begin).await, false);
     }
+    let on_error = |number: usize, state: &mut StepOutcome, error: StorageError| {
+        state.done = false;
+        match error.is_passing() {
+            true => state.waits = Some(error),
+            false => on_failure(number, &error),
+        }
+    };
+    // A start that is refused before this point leaves the directory to the previous release.
+    for (number, (dir, state)) in dirs.iter_mut().zip(&mut states).enumerate() {
+        if let Err(error) = dir.mark_journal_version().await {
+            on_error(number, state, error);
+        }
+    }
     let begun: Vec<bool> = states.iter().map(|state| state.done).collect();
     assert_eq!(begun.len(), dirs.len(), "a state for each directory");
     for shard in 0..shards {
@@ -820,12 +833,7 @@ pub async fn begin_journals(
             continue;
         }
         if let Err(error) = dir.note_journals(std::mem::take(&mut known[number])).await {
-            state.done = false;
-            if error.is_passing() {
-                state.waits = Some(error);
-            } else {
-                on_failure(number, &error);
-            }
+            on_error(number, state, error);
         }
     }
     states

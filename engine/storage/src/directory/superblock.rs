@@ -1,27 +1,74 @@
 //! The superblock: the identity of a log directory, and the versions of the formats in it.
+//!
+//! Key placement and the journal each have a version of their own. The format version follows from
+//! the two: it is the oldest one whose releases read both correctly, so older releases refuse the
+//! directory.
 
 use crate::journal::known::{KnownJournal, KnownJournals};
 use model::{BrokerId, TopicId, crc32c};
 
 const MAGIC: &[u8; 8] = b"WEIRSUPR";
-/// The current on-disk format. It states that groups and transactional ids are in the partitions that Kafka assigns.
-pub const FORMAT_VERSION: u32 = 6;
-/// The same files without that statement. An older directory has this format until the broker has migrated it.
-pub const FORMAT_BEFORE_PLACEMENT: u32 = 5;
-/// The oldest that it reads: version 3 added compacted segments, `producers` and `cleaned`; version 4 a superblock
-/// that is written in place and knows the journals, `start` and deleted topics in the catalog; version 5 cuts of logs in
-/// the journal.
+/// The newest format that this release reads. It stores `Versions` in fields of their own.
+pub const FORMAT_VERSION: u32 = 7;
+/// The oldest format that this release reads. docs/internals/storage-format.md lists them all.
 const FORMAT_VERSION_MIN: u32 = 2;
+/// The journal that this release writes. In version 2, a reset voids only the entries of its own
+/// journal. A reader of version 1 applies it to other shards' journals, and drops their records.
+pub const JOURNAL_VERSION: u32 = 2;
 /// Of versions 2 and 3, without the checksum.
 const FIXED_BYTES: usize = 61;
 const BLOCK_BYTES: usize = model::limits::DISK_BLOCK_BYTES;
 const KNOWN_JOURNAL_BYTES: usize = 20;
 
+/// The versions of the stored data that change independently of each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Versions {
+    /// Whether no group or transactional ID awaits the migration to its partition in Kafka.
+    pub keys_are_placed: bool,
+    /// The newest version of any journal entry in the directory.
+    pub journal: u32,
+}
+
+impl Versions {
+    /// The versions of a directory that this release creates. They are those of format 6.
+    pub(super) const CURRENT: Self = Self { keys_are_placed: true, journal: JOURNAL_VERSION };
+    /// The versions of the formats up to 5.
+    const LEGACY: Self = Self { keys_are_placed: false, journal: 1 };
+
+    /// The oldest writable format whose releases read such a directory whole.
+    pub(super) fn format(self) -> u32 {
+        match self {
+            Self::LEGACY => 5,
+            Self { keys_are_placed: true, journal: 2 } => 6,
+            _ => FORMAT_VERSION,
+        }
+    }
+
+    /// Reads the fields that follow the list of journals, where the format has them.
+    fn decode(format: u32, fields: &[u8]) -> Result<Self, String> {
+        let (journal, keys_are_placed) = match (format, fields.first_chunk::<5>()) {
+            (..=5, _) => return Ok(Self::LEGACY),
+            (6, _) => (2, true),
+            (_, Some([journal @ .., placed])) => (u32::from_be_bytes(*journal), *placed == 1),
+            (_, None) => return Err("the superblock is truncated; restore it from a backup".into()),
+        };
+        if journal > JOURNAL_VERSION {
+            return Err(format!(
+                "the directory has journal version {journal}, and this release reads versions up \
+                 to {JOURNAL_VERSION}; use the release that wrote it, or choose another --log.dirs"
+            ));
+        }
+        Ok(Self { keys_are_placed, journal })
+    }
+}
+
 /// What a directory knows of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// The on-disk format of the program that wrote it.
+    /// The format in which it was last read or written.
     pub format_version: u32,
+    /// The versions from which the format of the next write follows.
+    pub versions: Versions,
     /// Counts writes of it.
     pub generation: u64,
     /// The cluster it belongs to.
@@ -39,11 +86,6 @@ pub struct Superblock {
 }
 
 impl Superblock {
-    /// The format with which this superblock is written back.
-    pub(super) fn format_to_write(&self) -> u32 {
-        self.format_version.max(FORMAT_BEFORE_PLACEMENT)
-    }
-
     /// Whole blocks, the checksum at their end.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(BLOCK_BYTES);
@@ -63,6 +105,10 @@ impl Superblock {
             out.extend_from_slice(&journal.id.to_be_bytes());
             out.extend_from_slice(&journal.sequence.to_be_bytes());
         }
+        if self.format_version >= FORMAT_VERSION {
+            out.extend_from_slice(&self.versions.journal.to_be_bytes());
+            out.push(u8::from(self.versions.keys_are_placed));
+        }
         out.resize((out.len() + 4).next_multiple_of(BLOCK_BYTES) - 4, 0);
         let crc = crc32c::checksum(&out);
         out.extend_from_slice(&crc.to_be_bytes());
@@ -81,10 +127,10 @@ impl Superblock {
 
     /// Whether a newer program wrote these bytes: no damage, whatever the other copy says.
     pub(super) fn is_newer(bytes: &[u8]) -> bool {
-        let Some((body, crc)) = bytes.split_last_chunk::<4>() else { return false };
-        let version = body.strip_prefix(MAGIC).and_then(|rest| rest.first_chunk::<4>());
-        version.is_some_and(|version| u32::from_be_bytes(*version) > FORMAT_VERSION)
-            && u32::from_be_bytes(*crc) == crc32c::checksum(body)
+        let version = bytes.strip_prefix(MAGIC).and_then(|rest| rest.first_chunk::<4>());
+        version.is_some_and(|version| u32::from_be_bytes(*version) >= FORMAT_VERSION)
+            && Self::is_whole(bytes)
+            && Self::decode(bytes).is_err()
     }
 
     /// Reads a copy's bytes; any bytes are allowed.
@@ -141,6 +187,7 @@ impl Superblock {
         }
         Ok(Self {
             format_version: version,
+            versions: Versions::decode(version, bytes.get(at..).unwrap_or_default())?,
             generation: u64::from_be_bytes(bytes[12..20].try_into().expect("8 bytes")),
             cluster_id: TopicId(bytes[20..36].try_into().expect("16 bytes")),
             node_id: BrokerId(u32_at(36).expect("length checked") as i32),

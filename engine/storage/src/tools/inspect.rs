@@ -279,6 +279,7 @@ fn superblock(bytes: &[u8], out: &mut Inspected) {
             );
             say!(out, "  cluster {}, node {}", superblock.cluster_id, superblock.node_id);
             say!(out, "  directory {}", superblock.directory_id);
+            say!(out, "  journal version {}", superblock.versions.journal);
             say!(
                 out,
                 "  started {} times (the leader epoch of the last startup)",

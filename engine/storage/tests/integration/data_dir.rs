@@ -6,7 +6,8 @@ use runtime::simulated::{Disk, Fault, Simulation, Verb};
 use runtime::{Io, Runtime};
 use std::path::Path;
 use storage::directory::data_dir::DataDir;
-use storage::directory::superblock::FORMAT_VERSION;
+use storage::directory::log_manager::{JournalStep, StepOutcome, begin_journals};
+use storage::directory::superblock::{FORMAT_VERSION, JOURNAL_VERSION};
 use storage::{KnownJournal, StorageError};
 
 const VERSION_AT: usize = 8;
@@ -31,6 +32,15 @@ async fn set_version(copies: &[std::path::PathBuf], version: u32) {
     }
 }
 
+async fn formats() -> [u32; 2] {
+    let mut formats = [0; 2];
+    for (format, copy) in formats.iter_mut().zip(copies()) {
+        let bytes = runtime::fs::read(&copy).await.unwrap();
+        *format = u32::from_be_bytes(bytes[VERSION_AT..VERSION_AT + 4].try_into().unwrap());
+    }
+    formats
+}
+
 fn on_a_disk(body: impl Future<Output = ()> + 'static) {
     let simulation = Simulation::new(Disk::default(), 1);
     Runtime::new(Io::Simulated(simulation)).unwrap().block_on(body).unwrap();
@@ -38,7 +48,7 @@ fn on_a_disk(body: impl Future<Output = ()> + 'static) {
 
 #[test]
 fn an_older_directory_is_read_and_both_copies_are_brought_up() {
-    for version in 2..FORMAT_VERSION {
+    for version in 2..=5 {
         on_a_disk(async move {
             for _ in 0..2 {
                 let dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
@@ -54,14 +64,14 @@ fn an_older_directory_is_read_and_both_copies_are_brought_up() {
             // Those before version 4 named no journals.
             let named = if version < 4 { Vec::new() } else { journals };
             assert_eq!(opened.superblock().journals.journals, named, "of version {version}");
-            // Only the broker's migration raises it to the current format.
-            for format in [FORMAT_VERSION - 1, FORMAT_VERSION] {
-                for copy in copies() {
-                    let bytes = runtime::fs::read(&copy).await.unwrap();
-                    assert_eq!(bytes[VERSION_AT..VERSION_AT + 4], format.to_be_bytes());
-                }
-                opened.set_format(FORMAT_VERSION).await.unwrap();
-            }
+            assert_eq!(formats().await, [5, 5]);
+            opened.mark_journal_version().await.unwrap();
+            assert_eq!(formats().await, [7, 7], "format 6 would claim that the keys have moved");
+            drop(opened);
+            let mut opened = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
+            assert!(!opened.superblock().versions.keys_are_placed);
+            opened.set_keys_placed(true).await.unwrap();
+            assert_eq!(formats().await, [6, 6]);
         });
     }
 }
@@ -80,7 +90,7 @@ fn another_version_is_refused_by_its_number_even_beside_a_copy_that_could_be_rea
                 panic!("a newer directory was opened");
             };
             assert!(why.contains(&format!("format version {}", FORMAT_VERSION + 1)), "{why}");
-            set_version(&[copy], FORMAT_VERSION).await;
+            set_version(&[copy], 6).await;
         }
         set_version(&copies(), 1).await;
         assert!(matches!(
@@ -135,5 +145,41 @@ fn journals_whose_note_failed_are_noted_when_it_is_tried_again() {
             assert_eq!(superblock.journals.journals, journals, "{verb:?}");
         };
         Runtime::new(Io::Simulated(simulation)).unwrap().block_on(body).unwrap();
+    }
+}
+
+#[test]
+fn journal_of_a_format_5_directory_commits_only_after_older_releases_are_locked_out() {
+    on_a_disk(async {
+        DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap().close_clean().await.unwrap();
+        set_version(&copies(), 5).await;
+        let mut dirs = [DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap()];
+        let at_commit = std::cell::Cell::new([0; 2]);
+        let on_shard = async |_, step| {
+            if matches!(step, JournalStep::Commit(_)) {
+                at_commit.set(formats().await);
+            }
+            vec![StepOutcome { done: true, ..StepOutcome::default() }]
+        };
+        begin_journals(&mut dirs, 1, on_shard, |_, error| panic!("{error}")).await;
+        assert_eq!(at_commit.get(), [7, 7]);
+    });
+}
+
+#[test]
+fn newer_journal_version_in_either_copy_is_refused() {
+    for copy in copies() {
+        on_a_disk(async move {
+            let mut dir = DataDir::open(Path::new("/d"), BrokerId(1)).await.unwrap();
+            dir.set_keys_placed(false).await.unwrap();
+            drop(dir);
+            let mut bytes = runtime::fs::read(&copy).await.unwrap();
+            assert_eq!(bytes[69..73], JOURNAL_VERSION.to_be_bytes());
+            bytes[72] += 1;
+            runtime::fs::replace(&copy, &bytes).await.unwrap();
+            set_version(&[copy], FORMAT_VERSION).await;
+            let refusal = DataDir::open(Path::new("/d"), BrokerId(1)).await.err().unwrap();
+            assert!(refusal.to_string().contains("journal version 3"), "{refusal}");
+        });
     }
 }
