@@ -50,7 +50,7 @@ pub enum TopicRef<'a> {
 pub struct LogSettings {
     /// A segment is closed before it grows beyond this (`segment.bytes`).
     pub segment_bytes: u32,
-    /// A segment is closed once its first record was appended so long ago (`segment.ms`).
+    /// A segment is closed after this time, by the clock or by its timestamps (`segment.ms`).
     pub segment_ms: i64,
 }
 
@@ -63,10 +63,18 @@ impl Default for LogSettings {
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// Segments whose newest record is older, and that were not written since, go (`retention.ms`);
-    /// `None`: no limit.
+    /// A segment is deleted once its newest record is older (`retention.ms`). `None` is no limit.
     pub age_ms: Option<i64>,
     /// While the log without its oldest segment has as many bytes, that one goes
     /// (`retention.bytes`); `None`: no limit.
     pub bytes: Option<u64>,
+}
+
+impl Retention {
+    /// Whether records with this largest timestamp are older than the limit. The time of their write
+    /// counts only if none has a timestamp.
+    pub fn is_expired(self, max_timestamp: i64, written_ms: impl Fn() -> i64, now_ms: i64) -> bool {
+        let newest_ms = if max_timestamp >= 0 { max_timestamp } else { written_ms() };
+        self.age_ms.is_some_and(|age| now_ms.saturating_sub(newest_ms) > age)
+    }
 }

@@ -215,7 +215,7 @@ impl Head {
 
     /// The log start offset after retention. `unuploaded_bytes` are the local bytes above `end`, so
     /// that a record in both tiers counts once. As with segments, an object is deleted by size only if
-    /// the rest still reaches the limit, and by age only if it was not written recently either.
+    /// the rest still reaches the limit, and by age according to the timestamps of its records.
     #[must_use]
     pub fn retained(
         &self,
@@ -226,11 +226,10 @@ impl Head {
     ) -> Offset {
         let entries = self.entries_from(start);
         let mut left = unuploaded_bytes + entries.iter().map(|entry| entry.data_bytes).sum::<u64>();
-        let is_old = |ms: i64| retention.age_ms.is_some_and(|age| now_ms.saturating_sub(ms) > age);
         let deleted = entries.iter().take_while(|entry| {
             left -= entry.data_bytes;
             retention.bytes.is_some_and(|limit| left >= limit)
-                || is_old(entry.max_timestamp) && is_old(entry.written_ms)
+                || retention.is_expired(entry.max_timestamp, || entry.written_ms, now_ms)
         });
         deleted.last().map_or(start, |entry| entry.end)
     }

@@ -452,7 +452,10 @@ impl Log {
                 dirt.clean_bytes += u64::from(source.bytes);
             } else {
                 dirt.dirty_bytes += u64::from(source.bytes);
-                dirt.dirty_since_ms.get_or_insert(self.last_write_ms(index));
+                // A copied replica was written later than its records.
+                let first = self.state.borrow().segments[index].first_timestamp;
+                let since_ms = || self.last_write_ms(index).min(first.unwrap_or(i64::MAX));
+                dirt.dirty_since_ms.get_or_insert_with(since_ms);
             }
         }
         Ok(dirt)

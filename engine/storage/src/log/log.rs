@@ -507,7 +507,7 @@ impl Log {
         }
         let prefix = stored_prefix(batch, base, epoch);
         let active = state.segments.last_mut().expect("a log has a segment");
-        active.begin_batch(now_ms);
+        active.begin_batch(batch.max_timestamp(), now_ms);
         active.append(&prefix, || fresh.pop());
         active.append(&bytes[prefix.len()..], || fresh.pop());
         assert_eq!(fresh.bytes(), 0, "as many slabs as needed were taken");
@@ -736,7 +736,11 @@ impl LogState {
     fn rolls_for(&self, batch: RecordBatch<'_>, settings: LogSettings, now_ms: i64) -> bool {
         let active = self.segments.last().expect("a log has a segment");
         let end = u64::from(active.end) + batch.bytes().len() as u64;
-        let old = now_ms.saturating_sub(active.began_ms) >= settings.segment_ms;
+        // A new replica receives old records at once. Their timestamps must still separate them,
+        // or retention keeps all of them as long as the newest.
+        let span_ms = active.first_timestamp.map(|at| batch.max_timestamp().saturating_sub(at));
+        let old = now_ms.saturating_sub(active.began_ms) >= settings.segment_ms
+            || span_ms.is_some_and(|span| span > settings.segment_ms);
         // As in Kafka: offsets within a segment, relative to its base, fit 31 bits.
         let last = self.log_end.plus(i64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i64::from(i32::MAX);

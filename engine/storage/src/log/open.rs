@@ -14,10 +14,10 @@ use crate::log::left_tails::{KeptSlab, behind};
 use crate::log::log::{Log, block_floor, open_file};
 use crate::log::recovery::{Walk, Walked, walk_into};
 use crate::log::retention::{START_FILE, decode_start};
-use crate::log::segment::LogSegment;
+use crate::log::segment::{Header, LogSegment};
 use crate::log::segment_files::SegmentFiles;
 use crate::log::truncate::cut_files;
-use model::limits::DISK_BLOCK_BYTES;
+use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{LeaderEpoch, LogSettings, Offset, TopicPartition};
 use runtime::buffer::ChunkWriter;
 use runtime::file::File;
@@ -384,6 +384,7 @@ async fn recover_active(
     }
     assert!(from.position <= end && from.offset <= log_end, "a walk goes forward");
     assert!(active.base <= log_end, "a segment ends behind its base");
+    active.first_timestamp = first_timestamp(&path, &file, end, &active.last_block).await;
     active.end = end;
     active.boundary = end;
     active.allocated = length_of(&file, &path)? / DISK_BLOCK_BYTES as u64 * DISK_BLOCK_BYTES as u64;
@@ -579,6 +580,17 @@ async fn patch(file: &File, path: &Path, at: u64, bytes: &[u8]) -> Result<(), St
     writer.append(&around);
     let written = file.write_at(&mut vec![writer.disk_range(0..around.len())], start, false).await;
     written.map_err(|error| StorageError::of(path, "write", &error))
+}
+
+/// The largest timestamp of a segment's first batch, so that a restart does not postpone its roll.
+/// If it is unreadable, the segment rolls by the clock, and the read that needs the batch fails.
+async fn first_timestamp(path: &Path, file: &File, end: u32, last_block: &[u8]) -> Option<i64> {
+    assert!(last_block.len() <= end as usize, "the last block is part of the segment");
+    let header = match block_floor(end) {
+        0 => Header::of(last_block),
+        _ => Header::of(&read_last_block(path, file, BATCH_HEADER_BYTES as u32).await.ok()?),
+    };
+    Some(header?.max_timestamp).filter(|timestamp| *timestamp >= 0)
 }
 
 /// The start of the block in which a segment ends, to be written again with what follows.

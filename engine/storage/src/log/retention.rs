@@ -81,10 +81,6 @@ impl Log {
         if self.is_offline() {
             return Ok(None);
         }
-        let too_old = |max_timestamp: i64| {
-            let age = retention.age_ms;
-            age.is_some_and(|age| now_ms.saturating_sub(max_timestamp) > age)
-        };
         let reading = Reading::begin(self).await;
         let mut left = self.size_bytes();
         let mut start = self.log_start();
@@ -103,11 +99,7 @@ impl Log {
             left = left.saturating_sub(segment);
             // As in Kafka, a segment is deleted if the rest still reaches the limit. Only a limit of 0 takes the active one.
             let too_many = retention.bytes.is_some_and(|bytes| left >= bytes);
-            // What was written lately is not looked into: that costs a read of the segment's index,
-            // and producers' timestamps may be wrong.
-            let expired = too_old(self.last_write_ms(index))
-                && too_old(self.segment_max_timestamp(index).await?);
-            if !too_many && !expired {
+            if !too_many && !self.is_expired(index, retention, now_ms).await? {
                 break;
             }
             start = end;
@@ -115,6 +107,22 @@ impl Log {
         drop(reading);
         assert!(start <= below.max(self.log_start()), "nothing is deleted that may not be");
         Ok((start > self.log_start()).then_some(start))
+    }
+
+    /// Whether a segment is older than `retention.ms`. As in Kafka, its records give its age, so that
+    /// a replica that was copied later expires with the others.
+    async fn is_expired(
+        &self,
+        index: usize,
+        retention: Retention,
+        now_ms: i64,
+    ) -> Result<bool, StorageError> {
+        assert!(self.state.borrow().readers > 0, "the segment keeps its index during the check");
+        if retention.age_ms.is_none() {
+            return Ok(false);
+        }
+        let max_timestamp = self.segment_max_timestamp(index).await?;
+        Ok(retention.is_expired(max_timestamp, || self.last_write_ms(index), now_ms))
     }
 
     /// When a segment was last written, ms since the Unix epoch.

@@ -60,6 +60,8 @@ pub(crate) struct LogSegment {
     pub(crate) boundary: u32,
     /// When its first batch was appended, ms since the Unix epoch; for one found at the start, then.
     pub(crate) began_ms: i64,
+    /// The largest timestamp of its first batch, if that is known and the batch has one.
+    pub(crate) first_timestamp: Option<i64>,
     /// When its last batch was appended, ms since the Unix epoch, if by this process.
     pub(crate) appended_ms: Option<i64>,
     /// The end of the segment when its index was last stored.
@@ -70,12 +72,27 @@ pub(crate) struct LogSegment {
     pub(crate) max_timestamp: Option<i64>,
 }
 
-/// What the header of a batch in memory says.
+/// The fields of a batch header that locate the batch.
 pub(crate) struct Header {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) bytes: u32,
     pub(crate) max_timestamp: i64,
+}
+
+impl Header {
+    /// Reads the start of a batch. Any bytes are allowed.
+    pub(crate) fn of(bytes: &[u8]) -> Option<Self> {
+        let bytes: &[u8; 43] = bytes.first_chunk()?;
+        let base_offset = i64::from_be_bytes(bytes[..8].try_into().expect("8 bytes"));
+        let delta = i32::from_be_bytes(bytes[23..27].try_into().expect("4 bytes"));
+        Some(Self {
+            base_offset: Offset(base_offset),
+            last_offset: Offset(base_offset.checked_add(delta.into())?),
+            bytes: RecordBatch::total_bytes(bytes)? as u32,
+            max_timestamp: i64::from_be_bytes(bytes[35..43].try_into().expect("8 bytes")),
+        })
+    }
 }
 
 impl LogSegment {
@@ -97,6 +114,7 @@ impl LogSegment {
             last_block: Vec::new(),
             boundary: 0,
             began_ms: i64::MAX,
+            first_timestamp: None,
             appended_ms: None,
             index_length: None,
             damaged_at: None,
@@ -118,9 +136,10 @@ impl LogSegment {
     }
 
     /// A batch is about to be appended.
-    pub(crate) fn begin_batch(&mut self, now_ms: i64) {
+    pub(crate) fn begin_batch(&mut self, max_timestamp: i64, now_ms: i64) {
         if self.end == 0 {
             self.began_ms = now_ms;
+            self.first_timestamp = (max_timestamp >= 0).then_some(max_timestamp);
         }
         self.appended_ms = Some(now_ms);
         if self.slabs.is_empty() {
@@ -131,17 +150,7 @@ impl LogSegment {
     /// The header of the batch that begins at `position`, if it is in memory.
     pub(crate) fn header_at(&self, position: u32) -> Option<Header> {
         let mut bytes = [0; 43];
-        if !self.copy_cached(position, &mut bytes) {
-            return None;
-        }
-        let base_offset = Offset(i64::from_be_bytes(bytes[..8].try_into().expect("8 bytes")));
-        let delta = i32::from_be_bytes(bytes[23..27].try_into().expect("4 bytes"));
-        Some(Header {
-            base_offset,
-            last_offset: base_offset.plus(i64::from(delta)),
-            bytes: RecordBatch::total_bytes(&bytes)? as u32,
-            max_timestamp: i64::from_be_bytes(bytes[35..43].try_into().expect("8 bytes")),
-        })
+        self.copy_cached(position, &mut bytes).then(|| Header::of(&bytes))?
     }
 
     /// Moves the boundary to the first batch at or behind `position`; all up to there is in memory.

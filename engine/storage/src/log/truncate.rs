@@ -202,6 +202,7 @@ impl Log {
         let mut gone: Vec<LogSegment> = state.segments.drain(index + 1..).collect();
         let mut active = LogSegment::new(place.segment);
         active.began_ms = state.segments[index].began_ms;
+        active.first_timestamp = state.segments[index].first_timestamp;
         active.appended_ms = state.segments[index].appended_ms;
         if place.position > 0 {
             (active.end, active.boundary, active.index) = (place.position, place.position, None);

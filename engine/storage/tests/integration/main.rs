@@ -6,5 +6,6 @@ mod handover;
 mod journal;
 mod loaders;
 mod log;
+mod retention;
 mod space;
 mod truncate;

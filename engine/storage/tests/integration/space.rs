@@ -18,34 +18,34 @@ const SETTINGS: LogSettings = LogSettings { segment_bytes: 400_000, segment_ms: 
 const ENOSPC: i32 = 28;
 const EMFILE: i32 = 24;
 
-fn partition(number: i32) -> TopicPartition {
+pub(crate) fn partition(number: i32) -> TopicPartition {
     TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(number) }
 }
 
-fn batch(value: &[u8]) -> Vec<u8> {
+pub(crate) fn batch(value: &[u8]) -> Vec<u8> {
     let mut builder = BatchBuilder::default();
     builder.begin(1);
     builder.push(1, None, Some(value), &[]);
     builder.finish(Compression::None).to_vec()
 }
 
-fn append(log: &Log, bytes: &[u8]) {
+pub(crate) fn append(log: &Log, bytes: &[u8]) {
     let view = RecordBatch::validate_produced(bytes, 1 << 21).unwrap();
     log.append(view, log.log_end(), LeaderEpoch(1)).unwrap();
 }
 
-async fn flush_all(log: &Log, durable: bool) {
+pub(crate) async fn flush_all(log: &Log, durable: bool) {
     while log.is_dirty(durable) {
         log.flush(durable).await.unwrap();
     }
 }
 
-fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
+pub(crate) fn on_twin<T>(disk: &Disk, body: impl Future<Output = T>) -> T {
     let machine = Runtime::new(Io::Simulated(Simulation::new(disk.clone(), 1))).unwrap();
     machine.block_on(body).unwrap()
 }
 
-async fn start(with_journal: bool) -> (Rc<LogDir>, Replay) {
+pub(crate) async fn start(with_journal: bool) -> (Rc<LogDir>, Replay) {
     let data = Path::new("/d");
     runtime::fs::create_dir_all(&data.join("partitions")).unwrap();
     for dir in [Path::new("/"), data] {
