@@ -329,6 +329,16 @@ pub const METRICS: &[Metric] = &[
         "dir",
         "Usable free space on the log directory's file system.",
     ),
+    gauge(
+        "weir_directory_preallocated_bytes",
+        "dir",
+        "Space that the log directory's segments have allocated ahead of their records.",
+    ),
+    gauge(
+        "weir_directory_full",
+        "dir",
+        "1 if a write has found the log directory's disk full, until twice the reserve is free.",
+    ),
     gauge("weir_shards", "", "Number of shards."),
     gauge(
         "weir_shards_active",

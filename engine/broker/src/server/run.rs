@@ -39,6 +39,7 @@ use crate::server::reload::{self, TlsUsers};
 use crate::server::scaling::{Scaling, Utilization};
 use crate::server::startup_checks::{Owner, check_owner, tell_found, tell_left};
 use crate::shadow;
+use crate::shard::disk_space;
 use crate::shard::node::Node;
 use crate::shard::producer_ids::ProducerIdAuthority;
 use crate::shard::remote_storage::RemoteNode;
@@ -362,17 +363,9 @@ async fn open_partitions(
 }
 
 async fn prepare_to_serve(shard: &Rc<Shard>) {
-    take_reserves(shard).await;
+    disk_space::check_directories(shard).await;
     create_initial_users(shard).await;
     overridden::report_own(shard);
-}
-
-async fn take_reserves(shard: &Shard) {
-    for home in shard.homes().iter().filter(|home| !home.health().is_offline()) {
-        if let Err(error) = home.reserve().take().await {
-            warning!("Failed to reserve space for deletions on a full disk.", error = error);
-        }
-    }
 }
 
 /// Waits until a member of a cluster may lead; false: it was asked to stop before.
@@ -716,6 +709,8 @@ fn look_after(shard: &Rc<Shard>) {
         lifecycle::look_after(shard);
     }
     spawn(Rc::clone(shard).mend_for_ever());
+    disk_space::set_reclaimers(shard);
+    spawn(disk_space::look_after(Rc::clone(shard)));
     if shard.node.config.compacts {
         spawn(log_cleaner::look_after(Rc::clone(shard)));
     }

@@ -6,6 +6,7 @@ pub(crate) mod advertised_brokers;
 mod buffers;
 pub(crate) mod catalogue;
 pub(crate) mod cleaning;
+pub(crate) mod disk_space;
 mod dynamic_settings;
 pub(crate) mod handover;
 pub(crate) mod membership;

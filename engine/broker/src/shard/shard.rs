@@ -742,7 +742,7 @@ impl Shard {
         cut
     }
 
-    /// Tries again, for ever, what was refused for want of space or files, and takes back the reserves.
+    /// Tries again, for ever, what was refused for want of space or files.
     pub(crate) async fn mend_for_ever(self: Rc<Self>) {
         let mut lasts = self.logs.memory_lasts();
         loop {
@@ -762,16 +762,6 @@ impl Shard {
                 info!("The partition is online again.", partition = name);
             }
             self.serve_opened(opened).await;
-            for home in
-                self.homes().iter().filter(|home| self.id() == 0 && !home.health().is_offline())
-            {
-                if let Err(error) = home.reserve().take().await {
-                    warning!(
-                        "Failed to reserve space for deletions on a full disk.",
-                        error = error
-                    );
-                }
-            }
         }
     }
 

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -83,6 +84,9 @@ impl Health {
     }
 }
 
+/// Calls `Log::release_preallocated` for all logs of a directory, on every shard.
+pub type SpaceReclaimer = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
+
 /// What the logs of one shard in one data directory share.
 pub struct LogDir {
     path: PathBuf,
@@ -93,6 +97,7 @@ pub struct LogDir {
     pub(crate) journal: Option<Rc<Journal>>,
     pub(crate) health: Arc<Health>,
     reserve: Arc<Reserve>,
+    space_reclaimer: RefCell<Option<SpaceReclaimer>>,
     /// Blocks in which the last bytes of segments go to disk.
     pub(crate) blocks: RefCell<ChunkPool>,
     /// Reused buffers for large reads, because mapping a buffer costs more than the read. They are
@@ -158,6 +163,7 @@ impl LogDir {
             journal,
             health,
             reserve,
+            space_reclaimer: RefCell::default(),
             blocks: RefCell::new(ChunkPool::new(DISK_BLOCK_BYTES, 64, 0)),
             windows: RefCell::new(ChunkPool::of_huge_pages(WINDOW_BYTES, WINDOWS_KEPT, 0)),
             windows_kept: Cell::new(WINDOWS_KEPT),
@@ -217,6 +223,16 @@ impl LogDir {
     #[must_use]
     pub fn reserve(&self) -> &Reserve {
         &self.reserve
+    }
+
+    /// Sets what a flush runs before it fails for lack of space.
+    pub fn set_space_reclaimer(&self, reclaimer: SpaceReclaimer) {
+        let before = self.space_reclaimer.replace(Some(reclaimer));
+        assert!(before.is_none(), "a directory has one reclaimer on each shard");
+    }
+
+    pub(crate) fn space_reclaimer(&self) -> Option<SpaceReclaimer> {
+        self.space_reclaimer.borrow().clone()
     }
 
     /// Makes the directory of a new partition. It lasts once `sync_names` has run.

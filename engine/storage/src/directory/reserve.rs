@@ -5,9 +5,11 @@
 //! again once there is space for twice as much.
 
 use crate::StorageError;
+use crate::directory::preallocation::Preallocation;
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const FILE: &str = "reserve";
@@ -25,6 +27,7 @@ pub struct Reserve {
     is_held: AtomicBool,
     /// An append failed for lack of space, and the file system has not had room since.
     is_disk_full: AtomicBool,
+    preallocation: Arc<Preallocation>,
 }
 
 impl Reserve {
@@ -34,7 +37,13 @@ impl Reserve {
         let path = data_dir.join(FILE);
         let found = File::open(&path, OpenOptions::default()).and_then(|file| file.len());
         let is_held = AtomicBool::new(found.is_ok_and(|bytes| bytes > 0));
-        Self { path, is_held, is_disk_full: AtomicBool::default() }
+        Self { path, is_held, ..Self::default() }
+    }
+
+    /// The budget of the directory's preallocated space.
+    #[must_use]
+    pub fn preallocation(&self) -> &Arc<Preallocation> {
+        &self.preallocation
     }
 
     /// Records that an append failed for lack of space. Returns whether the disk was not known to be full.

@@ -171,7 +171,7 @@ impl Output {
         let result = async {
             let needed = self.written + padded as u64;
             if needed > self.allocated {
-                let more = ALLOCATE_BYTES.max(needed - self.allocated);
+                let more = ALLOCATE_BYTES.min(self.allocated / 2).max(needed - self.allocated);
                 let allocated = self.file.allocate(self.allocated, more).await;
                 allocated.map_err(failed("fallocate"))?;
                 self.allocated += more;

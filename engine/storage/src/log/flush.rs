@@ -21,8 +21,6 @@ use std::time::Duration;
 
 /// Slabs in one write operation: 8 MiB of large ones.
 const WRITE_PIECES_MAX: usize = 64;
-const ALLOCATE_BYTES_MIN: u64 = 1024 * 1024;
-const ALLOCATE_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// After a full disk refused journaled bytes their segment, or written ones a sync, tried again this much later.
 const LAG_RETRY: Duration = Duration::from_secs(1);
 
@@ -57,6 +55,10 @@ impl Log {
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
         self.begin_flush().await;
         let mut result = self.flush_group(durable).await;
+        if result.as_ref().is_err_and(StorageError::is_full) {
+            Box::pin(self.reclaim_space()).await;
+            result = Box::pin(self.flush_group(durable)).await;
+        }
         if result.as_ref().is_err_and(StorageError::is_passing) {
             let mut state = self.state.borrow_mut();
             let reached = if durable { state.durable() } else { state.safe() };
@@ -114,6 +116,7 @@ impl Log {
                 }
             }
         }
+        state.charge_preallocated();
         drop(state);
         if let Some(error) = failed {
             self.home().health.set_offline(error);
@@ -432,7 +435,10 @@ impl Log {
     }
 
     /// Opens or makes the file of a segment that is about to be written.
-    async fn file_for_writing(&self, index: usize) -> Result<Rc<OpenFile>, StorageError> {
+    pub(super) async fn file_for_writing(
+        &self,
+        index: usize,
+    ) -> Result<Rc<OpenFile>, StorageError> {
         let open = {
             let state = self.state.borrow();
             assert!(index < state.segments.len(), "a segment of this log");
@@ -472,52 +478,6 @@ impl Log {
         if let Ok(mut state) = self.state.try_borrow_mut() {
             state.segments.iter_mut().for_each(|segment| segment.file = None);
         }
-    }
-
-    /// Preallocates, so that no write grows the file (a growing direct write is slow and may run
-    /// out of space half-way).
-    async fn make_room(&self, index: usize, file: &File, end: u32) -> Result<(), StorageError> {
-        let (allocated, keeps) = {
-            let state = self.state.borrow();
-            (state.segments[index].allocated, state.keeps())
-        };
-        let wanted = u64::from(end).next_multiple_of(DISK_BLOCK_BYTES as u64);
-        if wanted > allocated {
-            return Box::pin(self.allocate(index, file, allocated, wanted)).await;
-        }
-        let spare = allocated.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX) / 2;
-        if keeps
-            && allocated - wanted < spare
-            && allocated < u64::from(self.settings().segment_bytes)
-        {
-            // Memory keeps only what has a place here: more of it in time. Who needs it is told if there is none.
-            let more = allocated + DISK_BLOCK_BYTES as u64;
-            let _ = Box::pin(self.allocate(index, file, allocated, more)).await;
-        }
-        Ok(())
-    }
-
-    async fn allocate(
-        &self,
-        index: usize,
-        file: &File,
-        allocated: u64,
-        wanted: u64,
-    ) -> Result<(), StorageError> {
-        let ahead = allocated.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
-        let segment_bytes = u64::from(self.settings().segment_bytes).next_multiple_of(4096);
-        let target = (allocated.next_multiple_of(4096) + ahead).min(segment_bytes).max(wanted);
-        assert!(allocated < wanted && wanted <= target, "space is taken ahead");
-        let path = || self.state.borrow().segments[index].log_path(&self.dir());
-        let mut result = file.allocate(allocated, target - allocated).await.map(|()| target);
-        if result.is_err() && wanted < target {
-            // Nearly full: take just what is needed.
-            result = file.allocate(allocated, wanted - allocated).await.map(|()| wanted);
-        }
-        let allocated = result.map_err(|error| StorageError::of(&path(), "fallocate", &error))?;
-        assert!(allocated >= wanted, "what was asked for is there");
-        self.state.borrow_mut().segments[index].allocated = allocated;
-        Ok(())
     }
 
     async fn write_range(
@@ -569,6 +529,7 @@ impl Log {
             state.segments[index].index_written(from, end);
             state.segments[index].untell(end);
             state.written = reached;
+            state.recent_bytes += u64::from(end - from);
             state.kept_since = clock::now();
         }
         if durable && !dsync {

@@ -7,6 +7,7 @@
 
 use crate::StorageError;
 use crate::directory::log_dir::LogDir;
+use crate::directory::preallocation::Charge;
 use crate::directory::tenant::{Tenant, TenantMarks};
 use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::known::BULK_BYTES;
@@ -132,6 +133,10 @@ pub(super) struct LogState {
     pub(super) lag_retry_at: Nanos,
     /// After it refused a sync of what is written already: when to try that again.
     pub(super) sync_retry_at: Nanos,
+    /// Its part of the directory's preallocated space. Each flush updates it.
+    pub(super) preallocated: Charge,
+    /// The bytes written to segments, which `age_preallocation` halves.
+    pub(super) recent_bytes: u64,
 }
 
 /// A place in the log: everything before `position` of segment number `segment`, up to `offset`.
@@ -224,6 +229,8 @@ impl Log {
                 removing: 0,
                 lag_retry_at: Nanos::default(),
                 sync_retry_at: Nanos::default(),
+                preallocated: Charge::new(home.reserve().preallocation()),
+                recent_bytes: 0,
             }),
             idle: Notify::default(),
             marks: TenantMarks::default(),
@@ -241,6 +248,7 @@ impl Log {
             beside: Cell::new(0),
             failure: RefCell::new(None),
         });
+        log.state.borrow_mut().charge_preallocated();
         if let Some(journal) = &home.journal {
             journal.register(&log);
         }

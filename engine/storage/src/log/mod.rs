@@ -17,6 +17,7 @@ pub mod retention;
 pub mod log;
 pub mod moving;
 pub mod open;
+mod preallocate;
 pub(crate) mod read;
 pub(crate) mod recovery;
 pub mod refill;

@@ -5,6 +5,7 @@
 
 use crate::directory::log_dir::{LogDir, remove_named};
 use crate::directory::moves::{MoveId, path_of, rename};
+use crate::directory::preallocation::Charge;
 use crate::directory::reserve::with_reserve;
 use crate::error::{Concern, StorageError};
 use crate::log::log::{Log, block_floor, create_file, open_file};
@@ -418,6 +419,7 @@ impl Log {
         let written = state.written;
         assert_eq!(written.offset, state.synced.offset, "what is written was copied");
         state.segments[written.segment].allocated = u64::from(block_floor(written.position));
+        state.preallocated = Charge::new(home.reserve().preallocation());
         let rot = self.home().rot.borrow_mut().remove_entry(&self.id);
         home.rot.borrow_mut().extend(rot);
         *self.home.borrow_mut() = Rc::clone(home);

@@ -6,6 +6,7 @@ mod handover;
 mod journal;
 mod loaders;
 mod log;
+mod preallocation;
 mod retention;
 mod space;
 mod truncate;

@@ -6,6 +6,7 @@ use crate::observe::metrics::{label, put_header, put_metric};
 use crate::observe::topic_traffic::{Counts, TrafficTotals};
 use crate::observe::{request_counts, stages};
 use crate::remote_storage::metrics::{self as remote_metrics, TierFigures};
+use crate::server::monitor::directory_page;
 use crate::server::monitor::shard_link::ShardLink;
 use crate::server::monitor::status::Status;
 use crate::shard::node::Node;
@@ -75,14 +76,7 @@ impl BrokerPage {
         put_metric(out, "weir_metadata_age_seconds", status.metadata_age(node).as_secs_f64());
         put_metric(out, "weir_metadata_stale", u8::from(status.is_stale(node)));
         put_connections(node, out);
-        put_header(out, "weir_directory_offline");
-        for path in &node.config.data_dirs {
-            // A directory that failed at startup is not among the node's.
-            let opened = node.dirs.iter().find(|dir| dir.path == *path);
-            let is_offline = u8::from(opened.is_none_or(|dir| dir.health.is_offline()));
-            let path = label(&path.to_string_lossy());
-            let _ = writeln!(out, "weir_directory_offline{{dir=\"{path}\"}} {is_offline}");
-        }
+        directory_page::put(node, out);
         request_counts::put_counts(&node.requests, out);
         node.apis.put(out);
         node.security.put(out);

@@ -4,6 +4,7 @@
 //! a wait for a shard, a disk or another node without a time limit.
 
 mod broker_page;
+mod directory_page;
 mod group_page;
 mod group_snapshot;
 mod kafka_names;

@@ -1,0 +1,27 @@
+//! The metrics of a broker's log directories.
+
+use crate::observe::metrics::{label, put_header};
+use crate::shard::node::Node;
+use std::fmt::{Display, Write as _};
+use std::path::Path;
+use storage::directory::log_manager::SharedDir;
+
+pub(super) fn put(node: &Node, out: &mut String) {
+    put_header(out, "weir_directory_offline");
+    for path in &node.config.data_dirs {
+        // A directory that failed at startup is not among the node's.
+        let opened = node.dirs.iter().find(|dir| dir.path == *path);
+        let is_offline = opened.is_none_or(|dir| dir.health.is_offline());
+        put_sample(out, "weir_directory_offline", path, u8::from(is_offline));
+    }
+    let mut put_each = |name, value: &dyn Fn(&SharedDir) -> u64| {
+        put_header(out, name);
+        node.dirs.iter().for_each(|dir| put_sample(out, name, &dir.path, value(dir)));
+    };
+    put_each("weir_directory_preallocated_bytes", &|dir| dir.reserve.preallocation().bytes());
+    put_each("weir_directory_full", &|dir| dir.reserve.is_disk_full().into());
+}
+
+fn put_sample(out: &mut String, name: &str, dir: &Path, value: impl Display) {
+    let _ = writeln!(out, "{name}{{dir=\"{}\"}} {value}", label(&dir.to_string_lossy()));
+}

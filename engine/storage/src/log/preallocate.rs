@@ -1,0 +1,135 @@
+//! Allocates the space of a segment before it is written, and releases what is not needed.
+//!
+//! A direct write that grows its file is slow, and can run out of space halfway. A log therefore
+//! allocates ahead, in proportion to its recent writes and within the budget of its directory.
+
+use crate::StorageError;
+use crate::log::log::{Log, LogState};
+use model::limits::DISK_BLOCK_BYTES;
+use runtime::file::File;
+
+const AHEAD_BYTES_MIN: u64 = 16 * 1024;
+const AHEAD_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+fn whole_blocks(bytes: u32) -> u64 {
+    u64::from(bytes).next_multiple_of(DISK_BLOCK_BYTES as u64)
+}
+
+impl LogState {
+    /// The allocated bytes beyond the last appended batch of the segment that is being written.
+    fn preallocated_bytes(&self) -> u64 {
+        let segment = &self.segments[self.written.segment];
+        segment.allocated.saturating_sub(whole_blocks(segment.end))
+    }
+
+    /// Brings the directory's budget up to date. An offline log cannot release its space.
+    pub(super) fn charge_preallocated(&mut self) {
+        let bytes = if self.offline { 0 } else { self.preallocated_bytes() };
+        self.preallocated.set(bytes);
+    }
+
+    fn ahead_bytes(&self) -> u64 {
+        (self.recent_bytes / 2).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
+    }
+}
+
+impl Log {
+    /// Allocates a segment up to `end`, and perhaps further.
+    pub(super) async fn make_room(
+        &self,
+        index: usize,
+        file: &File,
+        end: u32,
+    ) -> Result<(), StorageError> {
+        let (allocated, needed, is_short) = {
+            let state = self.state.borrow();
+            assert!(state.flushing, "only the flush changes the length of a segment");
+            let (allocated, needed) = (state.segments[index].allocated, whole_blocks(end));
+            // The tail cache accepts only records that have their space, so it needs more early.
+            (allocated, needed, state.keeps() && allocated < needed + state.ahead_bytes() / 2)
+        };
+        if needed > allocated || is_short {
+            Box::pin(self.allocate(index, file, needed.max(allocated), needed)).await?;
+        }
+        Ok(())
+    }
+
+    /// Extends a segment to `least` bytes, and as far beyond `needed` as the budget allows.
+    async fn allocate(
+        &self,
+        index: usize,
+        file: &File,
+        least: u64,
+        needed: u64,
+    ) -> Result<(), StorageError> {
+        let (allocated, written, target) = {
+            let mut state = self.state.borrow_mut();
+            let segment_bytes = whole_blocks(self.settings().segment_bytes);
+            let wanted = (needed + state.ahead_bytes()).min(segment_bytes).saturating_sub(least);
+            let target = least + state.preallocated.grow(wanted);
+            (state.segments[index].allocated, u64::from(state.written_end(index)), target)
+        };
+        assert!(allocated <= least && least <= target, "a segment only grows here");
+        let mut result = Ok(());
+        for length in [Some(target), (least < target).then_some(least)].into_iter().flatten() {
+            if length == allocated {
+                return Ok(());
+            }
+            result = file.allocate(allocated, length - allocated).await;
+            if result.is_ok() {
+                self.state.borrow_mut().segments[index].allocated = length;
+                break;
+            }
+            // A failed call keeps the blocks that it got, and they may be the last of the disk.
+            let _ = file.truncate(allocated.max(written)).await;
+        }
+        let path = || self.state.borrow().segments[index].log_path(&self.dir());
+        result.map_err(|error| StorageError::of(&path(), "fallocate", &error))
+    }
+
+    /// Has all logs of the directory release their space, after a flush has found the disk full.
+    pub(super) async fn reclaim_space(&self) {
+        let home = self.home();
+        home.reserve().preallocation().suspend();
+        let Some(reclaim) = home.space_reclaimer() else { return };
+        // The release waits for the flush of each log, and others may be in this function too.
+        let _ = self.end_flush(Ok(()));
+        reclaim().await;
+        self.begin_flush().await;
+    }
+
+    /// Halves the weight of earlier writes. Returns whether the preallocated space exceeds what the
+    /// log has written recently, and should be released.
+    pub fn age_preallocation(&self) -> bool {
+        let mut state = self.state.borrow_mut();
+        let is_excessive = state.preallocated_bytes() > state.recent_bytes.max(AHEAD_BYTES_MIN);
+        state.recent_bytes /= 2;
+        is_excessive
+    }
+
+    /// Returns the space beyond the last appended batch to the file system.
+    pub async fn release_preallocated(&self) {
+        if self.state.borrow().preallocated.is_empty() {
+            return;
+        }
+        self.begin_flush().await;
+        let index = self.state.borrow().written.segment;
+        let has_space = self.state.borrow().preallocated_bytes() > 0;
+        if has_space
+            && !self.is_offline()
+            && let Ok(file) = self.file_for_writing(index).await
+        {
+            // Appends have gone on, and the tail cache has accepted them up to `allocated`.
+            let length = {
+                let segment = &mut self.state.borrow_mut().segments[index];
+                segment.allocated = segment.allocated.min(whole_blocks(segment.end));
+                segment.allocated
+            };
+            let written = self.state.borrow().written.position;
+            assert!(u64::from(written) <= length, "no written byte is released");
+            // After a failure the space stays with the file until its segment is closed.
+            let _ = file.truncate(length).await;
+        }
+        let _ = self.end_flush(Ok(()));
+    }
+}
