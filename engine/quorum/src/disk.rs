@@ -3,7 +3,7 @@
 use crate::election_state;
 use crate::files::{DiskError, Files};
 use crate::node::Node;
-use crate::snapshots;
+use crate::{reserve, snapshots};
 use raft::Voter;
 use runtime::clock;
 use runtime::timer;
@@ -67,6 +67,7 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
 /// Keeps the voter's promises until the controller ends.
 pub(crate) async fn keep_promises(node: Rc<Node>) {
     while !node.is_stopping() {
+        reserve::fill(&node.settings.dir).await;
         let kept = || node.voter.borrow().as_ref().map(Voter::kept);
         let due = || (kept() != node.saved.get() || node.is_stopping()).then_some(());
         timer::before(Some(clock::now() + NOTE_EVERY), node.changed.until(due)).await;

@@ -1,6 +1,7 @@
 //! The file in which a controller persists its identity, the voters and its Raft election state.
 
 use crate::files::{DiskError, failed};
+use crate::reserve;
 use crate::voters::{VoterAt, as_text, key};
 use model::{TopicId, crc32c};
 use raft::ElectionState;
@@ -152,7 +153,8 @@ fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
 /// The disk's.
 pub(crate) async fn write(dir: &Path, identity: &NodeIdentity) -> Result<(), DiskError> {
     let path = path_in(dir);
-    let put = fs::replace(&path, encode(identity).as_bytes()).await;
+    let (log_dir, text) = (dir.join(crate::files::LOG_DIR), encode(identity));
+    let put = reserve::write(&log_dir, async || fs::replace(&path, text.as_bytes()).await).await;
     put.map_err(|error| failed(&path, "write", &error))
 }
 

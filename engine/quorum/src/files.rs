@@ -4,6 +4,7 @@
 
 use crate::corruption;
 use crate::log::{Log, Snapshot};
+use crate::reserve;
 use model::RecordBatch;
 use raft::LogEnd;
 use runtime::buffer::ChunkWriter;
@@ -196,10 +197,13 @@ impl Files {
         self.cut(from).await?;
         if !new.is_empty() {
             let path = log_path(&self.dir, self.base);
-            let mut writer = ChunkWriter::with_capacity(new.len());
-            writer.append(new);
-            let mut pieces = vec![writer.disk_range(0..new.len())];
-            let written = self.file.write_at(&mut pieces, from as u64, true).await;
+            let append = async || {
+                let mut writer = ChunkWriter::with_capacity(new.len());
+                writer.append(new);
+                let mut pieces = vec![writer.disk_range(0..new.len())];
+                self.file.write_at(&mut pieces, from as u64, true).await
+            };
+            let written = reserve::write(&self.dir, append).await;
             written.map_err(|error| failed(&path, "write", &error))?;
             self.bytes = from + new.len();
         }
@@ -210,10 +214,12 @@ impl Files {
     /// ones go last.
     async fn replace(&mut self, snapshot: &Snapshot, bytes: &[u8]) -> Result<(), DiskError> {
         let path = snapshot_path(&self.dir, snapshot.end);
-        let put = fs::replace(&path, &snapshot.bytes).await;
+        let put =
+            reserve::write(&self.dir, async || fs::replace(&path, &snapshot.bytes).await).await;
         put.map_err(|error| failed(&path, "write", &error))?;
         let path = log_path(&self.dir, snapshot.end.offset);
-        fs::replace(&path, bytes).await.map_err(|error| failed(&path, "write", &error))?;
+        let put = reserve::write(&self.dir, async || fs::replace(&path, bytes).await).await;
+        put.map_err(|error| failed(&path, "write", &error))?;
         self.file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
         (self.base, self.bytes) = (snapshot.end.offset, bytes.len());
         self.sweep()

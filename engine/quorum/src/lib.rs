@@ -23,6 +23,7 @@ mod opening;
 mod peers;
 mod reports;
 mod requests;
+mod reserve;
 mod serve;
 mod snapshots;
 mod status;

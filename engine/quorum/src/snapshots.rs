@@ -3,6 +3,7 @@
 use crate::batches;
 use crate::log::Snapshot;
 use crate::node::Node;
+use crate::reserve;
 use crate::voters;
 use controller::state::State;
 use raft::LogEnd;
@@ -21,6 +22,10 @@ pub(crate) fn make_if_due(node: &Node) -> Result<(), String> {
         let log = node.log.borrow();
         let place = log.place_for_snapshot(node.high_watermark(), after / PART_KEPT);
         let Some(end) = place.filter(|_| log.bytes().len() >= after) else { return Ok(()) };
+        let replaced = log.snapshot.as_ref().map_or(0, |old| old.bytes.len()) + log.bytes().len();
+        if !reserve::has_room(&node.settings.dir, replaced) {
+            return Ok(());
+        }
         let voters = log.voters_at(end.offset).map_or(Vec::new(), |(_, voters)| voters.to_vec());
         let voters = [voters::version(), node.voters_record(&voters)];
         let state = log.state_at(end.offset)?;

@@ -221,6 +221,12 @@ pub fn may_pass(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|errno| PASSING.contains(&errno))
 }
 
+/// Whether an operation failed because the disk is full or the quota is used up.
+#[must_use]
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
+}
+
 /// Writes small files as `replace` does, but all of them before any gets its name: if there is no space for one, or no
 /// place for an open file, nothing was changed. Those that could not be written otherwise come back with why.
 ///

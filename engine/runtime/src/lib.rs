@@ -36,6 +36,7 @@ pub mod process;
 pub mod random;
 mod reactor;
 pub mod receive_buffer;
+pub mod reserve_file;
 mod ring;
 pub mod simulated;
 mod slice;

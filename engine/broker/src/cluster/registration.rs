@@ -55,8 +55,7 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
                 // counts with what it has synced; `see_durability` takes it back.
                 // Without a journal a start cannot tell rot from an end that was torn.
                 let noted = if shard.node.config.journal_bytes > 0 { epoch } else { -1 };
-                let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &noted.to_string()).await;
-                put.map_err(|error| error.to_string())?;
+                note_synced_epoch(shard, noted).await?;
                 shard.node.broker_epoch.store(epoch, Ordering::Relaxed);
                 info!(
                     "Registered with the controller.",
@@ -149,8 +148,18 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), String> {
         // It was never registered: what the run before has noted still holds.
         return Ok(());
     }
-    let put = notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await;
-    put.map_err(|error| error.to_string())
+    note_synced_epoch(shard, epoch).await
+}
+
+/// Without space the note keeps an older epoch, which the controller takes for an unclean shutdown.
+async fn note_synced_epoch(shard: &Shard, epoch: i64) -> Result<(), String> {
+    match notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await {
+        Err(error) if error.is_full() => {
+            warning!("The next start will count as one after an unclean shutdown.", error = error);
+            Ok(())
+        }
+        other => other.map_err(|error| error.to_string()),
+    }
 }
 
 /// Adopts the controllers' cluster id, unless the settings or the log directories have another.

@@ -1,6 +1,7 @@
 //! The catalog: a broker's topics, group configuration, ACLs and users, stored twice in every log directory.
 
 use crate::StorageError;
+use model::limits::DISK_BLOCK_BYTES;
 use model::{Topic, TopicId, TopicName, TopicPartition, crc32c};
 use runtime::file::{File, OpenOptions};
 use runtime::fs;
@@ -224,6 +225,36 @@ impl Catalog {
         Ok(by_directory)
     }
 
+    /// As `store`, for a disk without any free block. Returns false, and changes nothing, unless all
+    /// copies are intact and have space. It writes one at a time, so a crash tears at most one.
+    ///
+    /// # Errors
+    /// A write failed in the directory with this number, so some copies may be new.
+    pub(super) async fn overwrite(
+        &self,
+        directories: &[&Path],
+    ) -> Result<bool, (usize, StorageError)> {
+        let (paths, Some(bytes)) = (Self::paths(directories), self.encode()) else {
+            return Ok(false);
+        };
+        assert!(paths.len() >= COPIES, "another copy outlasts a torn write");
+        let blocks = |bytes: &[u8]| bytes.len().div_ceil(DISK_BLOCK_BYTES);
+        for path in &paths {
+            let Ok(old) = fs::read(path).await else { return Ok(false) };
+            let is_usable = Self::decode(&old).is_some() && blocks(&bytes) <= blocks(&old);
+            // A killed process may have left the copy or its name unsynced.
+            let dir = path.parent().unwrap_or(Path::new("."));
+            if !is_usable || sync(path).await.is_err() || fs::sync_dir(dir).await.is_err() {
+                return Ok(false);
+            }
+        }
+        for (at, path) in paths.iter().enumerate() {
+            let written = fs::patch(path, &bytes, std::slice::from_ref(&(0..bytes.len()))).await;
+            written.map_err(|error| (at / COPIES, StorageError::of(path, "write", &error)))?;
+        }
+        Ok(true)
+    }
+
     /// `None` if a text is too long.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let mut out = MAGIC.to_vec();
@@ -335,7 +366,7 @@ impl Catalog {
 }
 
 async fn sync(path: &Path) -> Result<(), StorageError> {
-    assert!(path.ends_with("catalog.0"), "an append writes the first copy first");
+    assert!(path.file_stem().is_some_and(|stem| stem == "catalog"), "the file is a copy of it");
     let failed = |error| StorageError::of(path, "sync", &error);
     File::open(path, OpenOptions::default()).map_err(failed)?.sync(false).await.map_err(failed)
 }

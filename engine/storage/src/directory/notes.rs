@@ -1,9 +1,12 @@
 //! Short notes in the data directories that outlive the process: whose they are, beside the node's own.
 
 use crate::StorageError;
+use crate::directory::reserve::{Reserve, with_reserve};
 use runtime::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
+
+const SECTOR_BYTES: usize = 512;
 
 /// The id of the cluster that the directories are a copy of: a copy takes no writes of its own.
 pub const COPY_OF: &str = "copy-of";
@@ -47,7 +50,7 @@ pub async fn noted(dirs: &[&Path], note: &str) -> Result<Option<String>, Storage
     Ok(known)
 }
 
-/// Writes a note, durably.
+/// Writes a note, durably. On a full disk it is written in place, or with the reserve.
 ///
 /// # Errors
 /// The disk's; or all directories have failed, and none is named.
@@ -56,11 +59,34 @@ pub async fn put(dirs: &[&Path], note: &str, text: &str) -> Result<(), StorageEr
         return Err(StorageError::Unusable("all log directories are offline".to_owned()));
     }
     for dir in dirs {
-        let path = dir.join(note);
-        let written = fs::replace(&path, format!("{text}\n").as_bytes()).await;
-        written.map_err(|error| StorageError::of(&path, "replace", &error))?;
+        let (path, bytes) = (dir.join(note), format!("{text}\n").into_bytes());
+        let replace = async || {
+            let written = match fs::replace(&path, &bytes).await {
+                Err(error) if fs::is_full(&error) => overwrite(&path, &bytes).await.or(Err(error)),
+                other => other,
+            };
+            written.map_err(|error| StorageError::of(&path, "replace", &error))
+        };
+        with_reserve(&Reserve::of(dir), replace).await?;
     }
     Ok(())
+}
+
+/// Changes a note without allocating space. A crash leaves the old or the new text, because the
+/// file keeps its length and lies in one sector. `noted` ignores the padding.
+async fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let old = fs::read(path).await?;
+    let text = bytes.trim_ascii_end();
+    if old.len() > SECTOR_BYTES || old.len() < text.len() {
+        return Err(ErrorKind::StorageFull.into());
+    }
+    let mut padded = text.to_vec();
+    padded.resize(old.len(), b'\n');
+    assert_eq!(padded.trim_ascii_end(), text, "the padding is no part of the note");
+    let changed = (padded != old).then_some(0..padded.len());
+    fs::patch(path, &padded, changed.as_slice()).await?;
+    // The process that renamed the file may have been killed before it synced the name.
+    fs::sync_dir(path.parent().unwrap_or(Path::new("."))).await
 }
 
 /// Takes a note away, durably. That needs no space.

@@ -253,6 +253,20 @@ async fn store_everywhere(
             stored = with_reserve(home.reserve(), store).await;
         }
     }
+    if stored.as_ref().is_err_and(StorageError::is_full) {
+        // The reserve is used up, and this change may be the deletion that frees space.
+        match catalog.overwrite(&paths).await {
+            Ok(true) => stored = Ok(Vec::new()),
+            Ok(false) => {}
+            Err((number, error)) => {
+                is_stored.set(true);
+                if !error.is_passing() {
+                    online[number].health().set_offline(&error);
+                }
+                return Err(error);
+            }
+        }
+    }
     let failed = stored?;
     is_stored.set(true);
     for (path, error) in &failed {

@@ -367,3 +367,46 @@ fn what_is_journaled_is_safe_while_its_segment_cannot_be_written() {
         });
     }
 }
+
+fn fill(disk: &Disk) {
+    disk.set_capacity(Some(1 << 40));
+    let (total, free) = runtime::fs::space(Path::new("/d")).unwrap();
+    disk.set_capacity(Some((total - free) as u64));
+}
+
+#[test]
+fn reserve_outlasts_many_writes_on_a_disk_that_others_keep_full() {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        start(false).await;
+        disk.set_capacity(Some(4 << 20));
+        let (reserve, path) = (storage::Reserve::of(Path::new("/d")), Path::new("/d/state"));
+        assert!(reserve.take().await.unwrap());
+        for number in 0..500 {
+            fill(&disk);
+            let write = async || {
+                let written = runtime::fs::replace(path, &[number as u8; 20_000]).await;
+                written.map_err(|error| storage::StorageError::of(path, "replace", &error))
+            };
+            storage::directory::reserve::with_reserve(&reserve, write).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn existing_note_changes_on_a_disk_without_any_space() {
+    use storage::directory::notes;
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        start(false).await;
+        let dirs = [Path::new("/d")];
+        notes::put(&dirs, notes::STOPPED_IN_EPOCH, "99").await.unwrap();
+        fill(&disk);
+        for text in ["99", "100", "-1"] {
+            notes::put(&dirs, notes::STOPPED_IN_EPOCH, text).await.unwrap();
+            let noted = notes::noted(&dirs, notes::STOPPED_IN_EPOCH).await.unwrap();
+            assert_eq!(noted.as_deref(), Some(text));
+        }
+        assert!(notes::put(&dirs, notes::STOPPED_IN_EPOCH, "1000").await.unwrap_err().is_full());
+    });
+}

@@ -1,0 +1,41 @@
+//! The disk space that a controller reserves for its election state and its log.
+//!
+//! On a full disk the quorum must still elect a leader and commit the deletion that frees space.
+
+use crate::files::LOG_DIR;
+use runtime::fs;
+use runtime::reserve_file::ReserveFile;
+use std::io;
+use std::path::Path;
+
+const VOLUME_DIVISOR: u64 = 256;
+const BYTES_MIN: u64 = 256 * 1024;
+const BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// Takes the space that the reserve lacks, if it is free. The next call makes up for a failure.
+pub(crate) async fn fill(metadata_dir: &Path) {
+    let reserve = ReserveFile::in_dir(&metadata_dir.join(LOG_DIR));
+    if let Ok((total, _)) = reserve.space() {
+        let bytes = (total / VOLUME_DIVISOR).clamp(BYTES_MIN, BYTES_MAX);
+        let _ = reserve.fill(bytes.next_multiple_of(4096)).await;
+    }
+}
+
+/// Runs a write in `log_dir`. On a full disk it gets the controller's reserve, and then that of a
+/// broker in the same directory: earlier releases have created only the latter.
+pub(crate) async fn write(
+    log_dir: &Path,
+    work: impl AsyncFn() -> io::Result<()>,
+) -> io::Result<()> {
+    let own = ReserveFile::in_dir(log_dir);
+    let parent = log_dir.parent().unwrap_or(log_dir);
+    let is_of_broker = |names: Vec<String>| names.iter().any(|name| name == "superblock.0");
+    let kept_bytes = || if fs::list(parent).is_ok_and(is_of_broker) { 0 } else { u64::MAX };
+    let with_own = async || own.lend(|| 0, fs::is_full, &work).await;
+    ReserveFile::in_dir(parent).lend(kept_bytes, fs::is_full, with_own).await
+}
+
+/// Whether a snapshot of this size may be written. One that does not fit would hold up the log.
+pub(crate) fn has_room(metadata_dir: &Path, bytes: usize) -> bool {
+    fs::space(metadata_dir).ok().is_none_or(|(_, free)| free / 2 > bytes as i64)
+}

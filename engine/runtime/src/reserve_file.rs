@@ -1,0 +1,117 @@
+//! A file that holds disk space for the small writes that must succeed on a full disk.
+//!
+//! Other writers take any space that becomes free. The file therefore lends only as much as a write
+//! needs, and takes it back right afterwards. Its length is its only state, so threads can share it.
+
+use crate::file::{BLOCK_BYTES, File, OpenOptions};
+use crate::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const NAME: &str = "reserve";
+const FIRST_LOAN_BYTES: u64 = 16 * 1024;
+/// Each further attempt gets this many times more.
+const LOAN_GROWTH: u64 = 4;
+
+/// The file `reserve` of a directory.
+#[derive(Debug, Default)]
+pub struct ReserveFile {
+    path: PathBuf,
+}
+
+fn whole_blocks_in(bytes: u64) -> u64 {
+    bytes / BLOCK_BYTES as u64 * BLOCK_BYTES as u64
+}
+
+impl ReserveFile {
+    /// The reserve of this directory, which need not exist yet.
+    #[must_use]
+    pub fn in_dir(dir: &Path) -> Self {
+        Self { path: dir.join(NAME) }
+    }
+
+    /// The path of the file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The size of the file system and its free bytes.
+    ///
+    /// # Errors
+    /// As statvfs(3).
+    pub fn space(&self) -> io::Result<(u64, u64)> {
+        let (total, free) = fs::space(self.path.parent().unwrap_or(Path::new(".")))?;
+        Ok((u64::try_from(total).unwrap_or(0), u64::try_from(free).unwrap_or(0)))
+    }
+
+    fn open(&self) -> io::Result<(File, u64)> {
+        let file = File::open(&self.path, OpenOptions { write: true, ..OpenOptions::default() })?;
+        file.len().map(|len| (file, len))
+    }
+
+    /// Grows the file to `bytes` if twice the missing space is free. Returns whether it has that size.
+    ///
+    /// # Errors
+    /// As open(2) and fallocate(2).
+    pub async fn fill(&self, bytes: u64) -> io::Result<bool> {
+        let len = match self.open() {
+            Ok((_, len)) => len,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            Err(error) => return Err(error),
+        };
+        if len >= bytes || self.space()?.1 < 2 * (bytes - len) {
+            return Ok(len >= bytes);
+        }
+        // From 0, because two loans at once can leave a hole.
+        File::create(&self.path, false).await?.allocate(0, bytes).await.map(|()| true)
+    }
+
+    /// Runs `work`, and again with more and more of the reserve while it fails for lack of space.
+    /// The last `kept_bytes` are not lent.
+    ///
+    /// # Errors
+    /// The last error of `work`.
+    pub async fn lend<T, E>(
+        &self,
+        kept_bytes: impl Fn() -> u64,
+        is_full: impl Fn(&E) -> bool,
+        mut work: impl AsyncFnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let (mut lent, mut loan) = (0, FIRST_LOAN_BYTES);
+        loop {
+            let result = work().await;
+            let released = match result.as_ref().is_err_and(&is_full) {
+                true => Box::pin(self.release(loan, kept_bytes())).await.unwrap_or(0),
+                false => 0,
+            };
+            if released == 0 {
+                if lent > 0 {
+                    // After a failure, the next `fill` makes up for it.
+                    let _ = Box::pin(self.take_back(lent)).await;
+                }
+                return result;
+            }
+            (lent, loan) = (lent + released, loan.saturating_mul(LOAN_GROWTH));
+        }
+    }
+
+    async fn release(&self, bytes: u64, kept_bytes: u64) -> io::Result<u64> {
+        let (file, len) = self.open()?;
+        let rest = whole_blocks_in(len.saturating_sub(bytes).max(kept_bytes)).min(len);
+        if rest < len {
+            file.set_len(rest)?;
+            // Journaling file systems reuse the blocks only after this.
+            let _ = file.sync(false).await;
+        }
+        Ok(len - rest)
+    }
+
+    async fn take_back(&self, lent: u64) -> io::Result<()> {
+        let (file, len) = self.open()?;
+        match whole_blocks_in(lent.min(self.space()?.1)) {
+            0 => Ok(()),
+            bytes => file.allocate(len, bytes).await,
+        }
+    }
+}
