@@ -4,41 +4,71 @@ use crate::shard::advertised_brokers::advertised_id;
 use crate::shard::node::ServedListener;
 use config::Config;
 use config::listeners::{Endpoint, ListenerSetting};
-use config::logging::info;
+use config::logging::{info, warning};
 use runtime::socket::Listener;
 use runtime::{clock, timer};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
+use storage::directory::data_dir::DataDir;
 
-/// A port that is taken is tried again for so long.
-const PORT_WAITS_MAX: Duration = Duration::from_secs(1);
+/// A port that is in use is tried again for this time.
+const PORT_WAIT: Duration = Duration::from_secs(1);
+/// The kernel closes the sockets of a killed process's io_uring later, on a busy host much later.
+const PORT_WAIT_AFTER_CRASH: Duration = Duration::from_secs(30);
 
-/// Listens there, or says why it cannot.
-fn bind(address: SocketAddr, setting: &str, reuse_port: bool) -> Result<Listener, String> {
-    Listener::bind(address, reuse_port).map_err(|error| {
-        let do_what = match error.kind() {
-            ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
-            ErrorKind::AddrNotAvailable => "choose an address of this machine",
-            ErrorKind::PermissionDenied => {
-                "this user may not bind the port, so choose port 1024 or higher"
-            }
-            _ => "choose another address",
-        };
-        format!("cannot listen on {address}: {error}; {do_what} ({setting})")
-    })
+fn cannot_listen(address: SocketAddr, setting: &str, error: &std::io::Error) -> String {
+    let do_what = match error.kind() {
+        ErrorKind::AddrInUse => "stop the process that uses this port, or choose another port",
+        ErrorKind::AddrNotAvailable => "choose an address of this machine",
+        ErrorKind::PermissionDenied => {
+            "this user may not bind the port, so choose port 1024 or higher"
+        }
+        _ => "choose another address",
+    };
+    format!("cannot listen on {address}: {error}; {do_what} ({setting})")
 }
 
-/// As `bind`, of a port that nobody else has. The kernel takes a moment to close what a killed program had open.
-async fn bind_alone(address: SocketAddr, setting: &str) -> Result<Listener, String> {
-    let until = clock::now() + PORT_WAITS_MAX;
-    loop {
-        let bound = bind(address, setting, false);
-        if bound.is_ok() || clock::now() >= until {
-            return bound;
+/// Binds a port that no other socket shares. It waits for the previous process to release it.
+async fn bind_alone(
+    address: SocketAddr,
+    setting: &str,
+    config: &Config,
+) -> Result<Listener, String> {
+    let retry_for = async |limit| {
+        let until = clock::now() + limit;
+        loop {
+            match Listener::bind(address, false) {
+                Err(error) if error.kind() == ErrorKind::AddrInUse && clock::now() < until => {}
+                bound => return bound,
+            }
+            timer::sleep(Duration::from_millis(20)).await;
         }
-        timer::sleep(Duration::from_millis(20)).await;
+    };
+    let mut bound = retry_for(PORT_WAIT).await;
+    if bound.as_ref().is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        && may_have_crashed(config).await
+    {
+        warning!(
+            "The port is in use, perhaps by the sockets of the previous process; waiting.",
+            address = address
+        );
+        bound = retry_for(PORT_WAIT_AFTER_CRASH).await;
     }
+    bound.map_err(|error| cannot_listen(address, setting, &error))
+}
+
+/// Whether this node ran before and did not stop cleanly. A controller does not record how it stopped.
+async fn may_have_crashed(config: &Config) -> bool {
+    if let Some(here) = config.controller.as_ref().filter(|_| !config.is_broker()) {
+        return quorum::has_log_in(&here.dir);
+    }
+    for dir in &config.data_dirs {
+        if DataDir::hold(dir).await.is_ok_and(|(_, superblock)| !superblock.clean) {
+            return true;
+        }
+    }
+    false
 }
 
 /// How many brokers clients are told of.
@@ -56,7 +86,11 @@ fn told_as(config: &Config, shards: usize) -> Result<usize, String> {
 
 /// Where the shards listen that are told as brokers, each alone there: the first where the setting says, the others on
 /// the ports behind it.
-async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Listener>, String> {
+async fn own_ports(
+    setting: &ListenerSetting,
+    shards: usize,
+    config: &Config,
+) -> Result<Vec<Listener>, String> {
     let mut own = Vec::new();
     for shard in 0..shards {
         let mut address = setting.address;
@@ -72,7 +106,7 @@ async fn own_ports(setting: &ListenerSetting, shards: usize) -> Result<Vec<Liste
             address.set_port(port);
         }
         let setting = if shard == 0 { "listeners" } else { "weir.shards.as.brokers" };
-        own.push(bind_alone(address, setting).await?);
+        own.push(bind_alone(address, setting, config).await?);
     }
     Ok(own)
 }
@@ -106,7 +140,7 @@ pub(super) fn served_at(setting: &ListenerSetting, ports: &[SocketAddr]) -> Serv
 
 pub(super) async fn bind_metrics(config: &Config) -> Result<Option<Listener>, String> {
     let Some(address) = config.metrics_listen else { return Ok(None) };
-    bind_alone(address, "weir.metrics.listen").await.map(Some)
+    bind_alone(address, "weir.metrics.listen", config).await.map(Some)
 }
 
 /// The listening sockets of a broker.
@@ -123,7 +157,7 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
     // Without SO_REUSEPORT first: another program on the port is an error, not a partner.
     let mut probes = Vec::new();
     for listener in &config.listeners {
-        probes.push(own_ports(listener, told_as).await?);
+        probes.push(own_ports(listener, told_as, config).await?);
     }
     let addresses = probes.iter().map(|own| addresses_of(own)).collect::<Result<Vec<_>, _>>()?;
     let controller = bind_controller(config).await?;
@@ -131,7 +165,9 @@ pub(super) async fn bind_all(config: &Config, shards: usize) -> Result<Bound, St
     // Shards that are not told as brokers share a port.
     let of_shard = |shard: usize| {
         let at = |ports: &Vec<SocketAddr>| ports[shard % ports.len()];
-        addresses.iter().map(|ports| bind(at(ports), "listeners", true)).collect()
+        let bind =
+            |at| Listener::bind(at, true).map_err(|why| cannot_listen(at, "listeners", &why));
+        addresses.iter().map(|ports| bind(at(ports))).collect()
     };
     let listeners = (0..shards).map(of_shard).collect::<Result<Vec<_>, _>>()?;
     Ok(Bound { addresses, listeners, controller })
@@ -142,7 +178,7 @@ pub(super) async fn bind_controller(
     config: &Config,
 ) -> Result<Option<(Listener, Endpoint)>, String> {
     let Some(here) = &config.controller else { return Ok(None) };
-    let listener = bind_alone(here.listener.address, "listeners").await?;
+    let listener = bind_alone(here.listener.address, "listeners", config).await?;
     let address = listener.local_address().map_err(|error| error.to_string())?;
     let told = served_at(&here.listener, &[address]).advertised.remove(0);
     Ok(Some((listener, told)))
