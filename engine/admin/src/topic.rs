@@ -232,7 +232,7 @@ pub(super) async fn sizes_by_broker(
 ) -> BTreeMap<i32, BTreeMap<Partition, i64>> {
     let mut found = BTreeMap::new();
     for node in cluster.nodes().to_vec() {
-        let request = DescribeLogDirsRequest { topics: None };
+        let request = DescribeLogDirsRequest::default();
         let Ok(told) = cluster.ask_at(&node.address, &request).await else { continue };
         let DescribeLogDirsResponse { results, .. } = told;
         let sizes: &mut BTreeMap<Partition, i64> = found.entry(node.id).or_default();

@@ -2,8 +2,8 @@
 //!
 //! This crate does the I/O for decisions that lower crates make. A module imports only those before
 //! it in this order: `observe`, `quotas`, `network`, `fetch`, `partitions`, `shard`, `cluster`,
-//! `replication`, `remote_storage`, `metadata`, `coordinators`, `share_groups`, `shadow`, `api`,
-//! `server`. The state snapshots and the restore in `remote_storage` come just before `api`.
+//! `replication`, `remote_storage`, `scrub`, `metadata`, `coordinators`, `share_groups`, `shadow`,
+//! `api`, `server`. The state snapshots and the restore in `remote_storage` come just before `api`.
 #![forbid(unsafe_code)]
 
 mod api;
@@ -17,6 +17,7 @@ mod partitions;
 mod quotas;
 pub mod remote_storage;
 mod replication;
+mod scrub;
 pub mod server;
 mod shadow;
 mod shard;

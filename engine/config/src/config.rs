@@ -92,6 +92,9 @@ pub struct Config {
     /// Per shard and directory; 0: none.
     pub journal_bytes: u64,
     pub retention_check_ms: u64,
+    /// `None` disables scrubbing.
+    pub scrub_interval: Option<Duration>,
+    pub scrub_bytes_per_s: u64,
     /// Of moves between directories, unless the cluster says otherwise.
     pub move_bytes_per_s: u64,
     pub listeners: Vec<ListenerSetting>,
@@ -252,6 +255,9 @@ impl Config {
             default_shards_max: usize::MAX,
             journal_bytes: values.journal_bytes()?,
             retention_check_ms: number("log.retention.check.interval.ms") as u64,
+            scrub_interval: Some(Duration::from_millis(number("weir.scrub.interval.ms") as u64))
+                .filter(|interval| !interval.is_zero()),
+            scrub_bytes_per_s: number("weir.scrub.max.bytes.per.second") as u64,
             move_bytes_per_s: number(metadata::alterations::MOVE_RATE) as u64,
             listener_security: listeners
                 .iter()

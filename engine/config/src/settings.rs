@@ -318,6 +318,12 @@ settings! {
      waits for the disk write.";
     "weir.direct.io" = "true", Flag,
     "Whether writes bypass the page cache (O_DIRECT) where the file system supports it.";
+    "weir.scrub.interval.ms" = "604800000", Long("MS", 0, 1 << 42),
+    "Interval at which the node verifies all its stored batches and indexes, and repairs corrupt \
+     ones where it can. With 0, it does not scrub.";
+    "weir.scrub.max.bytes.per.second" = "16777216", Long("BYTES", 1024, MAX),
+    "Maximum rate at which the broker reads its logs to scrub them. The default covers 10 TB in 7 \
+     days. While clients are active, scrubbing also takes at most a fifth of the time.";
     "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807", Long("BYTES", 1, MAX),
     "Throttle for moving replicas between log directories.";
 

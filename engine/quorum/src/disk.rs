@@ -8,6 +8,7 @@ use raft::Voter;
 use runtime::clock;
 use runtime::timer;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// How far the log is known to be whole is noted so often.
@@ -31,6 +32,9 @@ async fn once_there_is_space(node: &Node, error: DiskError) -> Result<(), String
 
 /// Writes the log until the controller ends, and gives it a snapshot when it has grown.
 pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
+    // The start has read and verified the files.
+    let next_scrub = || node.settings.scrub_interval.map(|interval| clock::now() + interval);
+    let mut scrub_at = next_scrub();
     loop {
         let due = || {
             let mut log = node.log.borrow_mut();
@@ -42,7 +46,14 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
             log.note_same();
             Some(Some((log.snapshot.clone(), from, log.bytes()[from..].to_vec(), log.end())))
         };
-        let Some((snapshot, from, new, end)) = node.changed.until(due).await else { return };
+        let Some(due) = timer::before(scrub_at, node.changed.until(due)).await else {
+            if let Err(why) = scrub(&node, &mut files).await {
+                return node.fail(why);
+            }
+            scrub_at = next_scrub();
+            continue;
+        };
+        let Some((snapshot, from, new, end)) = due else { return };
         // The same again after a refusal: what of it was written is known to nobody.
         while let Err(error) = files.write(snapshot.as_deref(), from, &new).await {
             match once_there_is_space(&node, error).await {
@@ -62,6 +73,33 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
             return node.fail(why);
         }
     }
+}
+
+/// Repairs the files from the log in memory, which was verified when it was read or received.
+async fn scrub(node: &Node, files: &mut Files) -> Result<(), String> {
+    let (snapshot, bytes) = {
+        let log = node.log.borrow();
+        if !files.has(log.begin().offset, log.same()) || log.same() != log.bytes().len() {
+            return Ok(());
+        }
+        (log.snapshot.clone(), log.bytes().to_vec())
+    };
+    match files.scrub(snapshot.as_deref(), &bytes).await {
+        Ok(repaired) => {
+            for path in repaired {
+                node.handle.status.scrub_repairs.fetch_add(1, Ordering::Relaxed);
+                let path = path.display().to_string();
+                node.warn(&format!(
+                    "Rewrote a corrupt metadata file; check this disk. path={path:?}"
+                ));
+            }
+        }
+        Err(error) if error.may_pass => {
+            node.warn(&format!("Failed to scrub the metadata log. error={:?}", error.why));
+        }
+        Err(error) => return Err(error.why),
+    }
+    Ok(())
 }
 
 /// Keeps the voter's promises until the controller ends.

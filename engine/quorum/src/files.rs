@@ -210,6 +210,38 @@ impl Files {
         Ok(())
     }
 
+    /// Rewrites each file that differs from what was written to it, and returns their paths.
+    ///
+    /// # Errors
+    /// The disk's. If it may pass, the files are as they were.
+    pub(crate) async fn scrub(
+        &mut self,
+        snapshot: Option<&Snapshot>,
+        bytes: &[u8],
+    ) -> Result<Vec<PathBuf>, DiskError> {
+        assert_eq!(bytes.len(), self.bytes, "the disk has all of the log");
+        let snapshot = snapshot.map(|one| (snapshot_path(&self.dir, one.end), &one.bytes[..]));
+        let (log, mut repaired) = (log_path(&self.dir, self.base), Vec::new());
+        for (path, bytes) in snapshot.into_iter().chain([(log.clone(), bytes)]) {
+            match holds(&path, bytes).await {
+                Ok(true) => continue,
+                Err(error) if fs::may_pass(&error) => return Err(failed(&path, "read", &error)),
+                _ => {}
+            }
+            let replaced = fs::replace(&path, bytes).await;
+            if path == log {
+                // The name may lead to the new file even after a failure, so appends must follow it.
+                let reopened = File::open(&path, WRITES).map_err(|e| failed(&path, "open", &e));
+                self.file = reopened.map_err(|error| DiskError { may_pass: false, ..error })?;
+                let synced = fs::sync_dir(&self.dir).await.map_err(|e| failed(&path, "sync", &e));
+                synced.map_err(|error| DiskError { may_pass: false, ..error })?;
+            }
+            replaced.map_err(|error| failed(&path, "write", &error))?;
+            repaired.push(path);
+        }
+        Ok(repaired)
+    }
+
     /// Puts a snapshot and what follows it in the place of the log. Each file is whole when it gets its name, and the old
     /// ones go last.
     async fn replace(&mut self, snapshot: &Snapshot, bytes: &[u8]) -> Result<(), DiskError> {
@@ -224,6 +256,20 @@ impl Files {
         (self.base, self.bytes) = (snapshot.end.offset, bytes.len());
         self.sweep()
     }
+}
+
+/// Whether a file has exactly these bytes. It bypasses the page cache, which would hide a bad disk.
+async fn holds(path: &Path, bytes: &[u8]) -> io::Result<bool> {
+    const PIECE_BYTES: usize = 256 * 1024;
+    let file = File::open(path, OpenOptions { direct: true, ..OpenOptions::default() })?;
+    for (number, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
+        let (into, at) = (ChunkWriter::with_capacity(PIECE_BYTES), (number * PIECE_BYTES) as u64);
+        let (read, into) = file.read_at(into, at, PIECE_BYTES).await;
+        if read? != piece.len() || into.bytes() != piece {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The inner error: it is damaged.

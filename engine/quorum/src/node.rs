@@ -71,6 +71,8 @@ pub struct Settings {
     pub fetch_timeout_ms: u64,
     /// A log that has grown by so much gets a snapshot.
     pub snapshot_after_bytes: usize,
+    /// The interval at which the files are compared with the log in memory.
+    pub scrub_interval: Option<std::time::Duration>,
     /// Connections that it has at most.
     pub connections_max: usize,
     /// How its listener lets others in.

@@ -29,6 +29,8 @@ pub struct Status {
     pub clean_elections: AtomicU64,
     /// Unclean leader elections that this controller has committed.
     pub unclean_elections: AtomicU64,
+    /// Corrupt files of the metadata log that were rewritten from memory.
+    pub scrub_repairs: AtomicU64,
 }
 
 impl Default for Status {
@@ -44,6 +46,7 @@ impl Default for Status {
             offline_partitions: 0.into(),
             clean_elections: 0.into(),
             unclean_elections: 0.into(),
+            scrub_repairs: 0.into(),
         }
     }
 }

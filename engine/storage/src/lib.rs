@@ -29,4 +29,6 @@ pub use log::moving::Copied;
 pub use log::open::Recovered;
 pub use log::read::find_in_batch;
 pub use log::refill::Refilled;
+pub use log::scrub::{Scrub, ScrubStep};
 pub use log::tail_cache::TailCache;
+pub use log::verifier::Corruption;

@@ -42,7 +42,7 @@ async fn described(
     cluster: &mut Cluster,
     address: &str,
 ) -> Result<Vec<DescribeLogDirsResult>, String> {
-    let request = DescribeLogDirsRequest { topics: None };
+    let request = DescribeLogDirsRequest::default();
     let told: DescribeLogDirsResponse = cluster.ask_at(address, &request).await?;
     if told.error_code == 0 {
         Ok(told.results)

@@ -1,5 +1,7 @@
 //! `weir cluster health`: one row for each check, and exit code 1 if any check fails.
 
+use super::check::Check;
+use super::disk_checks;
 use super::known::{all_partitions, in_sync_min, lacks, needed, registered};
 use super::probe::{self, Controller};
 use super::reassign::ongoing;
@@ -15,55 +17,34 @@ use wire::messages::MetadataPartition;
 
 type Partitions = BTreeMap<Partition, MetadataPartition>;
 
-const NAMES_SHOWN_MAX: usize = 5;
-
-/// The outcome of one check: the number of affected items and a description.
-struct Check {
-    name: &'static str,
-    affected: usize,
-    detail: String,
-}
-
-impl Check {
-    fn of(name: &'static str, affected: &[String], when_fine: String, remedy: &str) -> Self {
-        let shown = affected[..affected.len().min(NAMES_SHOWN_MAX)].join(", ");
-        let detail = match affected.len() {
-            0 => when_fine,
-            1..=NAMES_SHOWN_MAX => format!("{shown}; {remedy}"),
-            count => format!("{shown} and {} more; {remedy}", count - NAMES_SHOWN_MAX),
-        };
-        Self { name, affected: affected.len(), detail }
-    }
-}
-
 pub(super) async fn run(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let mut partitions = all_partitions(cluster, Vec::new()).await?;
     let mut fenced = fenced_brokers(cluster, &partitions).await?;
     let (address, settings) = (cluster.any_address().await?, cluster.settings().clone());
-    let (controller, unreachable) =
-        runtime::both(probe::controller(&address, &settings), unreachable_brokers(cluster)).await;
+    let brokers = runtime::both(unreachable_brokers(cluster), disk_checks::run(cluster));
+    let (controller, (unreachable, disks)) =
+        runtime::both(probe::controller(&address, &settings), brokers).await;
     let is_active = matches!(controller, Controller::Active(_));
     let is_stale = matches!(controller, Controller::Missing(_));
+    let of_metadata =
+        |check: Check| check.unless_unknown(is_stale.then(|| "the metadata may be stale".into()));
     if is_active && partitions.values().any(|one| !lacks(one).is_empty()) {
         exclude_reassignments(cluster, &mut partitions, &mut fenced).await;
     }
     let fenced: Vec<String> = fenced.iter().map(|id| format!("broker {id}")).collect();
     let responding = format!("{} responding", cluster.nodes().len());
+    let remedy = "start or unregister each one";
     let mut checks = vec![
         controller_check(controller),
-        Check::of("fenced-brokers", &fenced, "none".into(), "start or unregister each one"),
+        of_metadata(Check::of("fenced-brokers", &fenced, "none".into(), remedy)),
         Check::of("unreachable-brokers", &unreachable, responding, "check process and network"),
     ];
-    checks.extend(partition_checks(cluster, &partitions).await);
+    checks.extend(partition_checks(cluster, &partitions).await.map(of_metadata));
+    checks.extend(disks);
     let mut view = View::new(&["CHECK", "STATUS", "COUNT", "DETAIL"]);
     let mut failed = Vec::new();
-    for Check { name, affected, detail } in checks {
-        let is_from_metadata = !["controller", "unreachable-brokers"].contains(&name);
-        let (status, detail) = match affected {
-            0 if is_stale && is_from_metadata => ("unknown", "the metadata may be stale".into()),
-            0 => ("ok", detail),
-            _ => ("failed", detail),
-        };
+    for check in checks {
+        let (status, Check { name, affected, detail, .. }) = (check.status(), check);
         failed.extend((affected > 0).then_some(name));
         view.row(vec![json!(name), json!(status), json!(affected), json!(detail)]);
     }
@@ -80,7 +61,7 @@ fn controller_check(controller: Controller) -> Check {
             (1, format!("no active controller: {why}; start a majority of the controllers"))
         }
     };
-    Check { name: "controller", affected, detail }
+    Check::new("controller", affected, detail)
 }
 
 /// Kafka before 4.0 does not list fenced brokers, so the replica lists are searched too.
@@ -144,9 +125,7 @@ async fn partition_checks(cluster: &mut Cluster, partitions: &Partitions) -> [Ch
             let affected = names(&|id, one| one.isr_nodes.len() < needed(&min, id, one));
             check(name, affected, "--under-min-isr")
         }
-        Err(why) => {
-            Check { name, affected: 1, detail: format!("cannot read min.insync.replicas: {why}") }
-        }
+        Err(why) => Check::new(name, 1, format!("cannot read min.insync.replicas: {why}")),
     };
     let under_replicated = names(&|_, one| !lacks(one).is_empty());
     [

@@ -1,8 +1,10 @@
 //! `weir cluster`: cluster health, quorum membership, reassignments and leader elections.
 
 mod balance;
+mod check;
 mod controllers;
 mod directories;
+mod disk_checks;
 mod elections;
 mod health;
 mod known;
@@ -29,7 +31,8 @@ use wire::messages::{
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Check the controller, the brokers and all partitions; exits with code 1 if a check fails
+    /// Check the controller, the brokers, their disks and all partitions; exits with code 1 if a
+    /// check fails
     Health,
     /// Show the cluster id, controllers, feature levels and partition health
     Describe,

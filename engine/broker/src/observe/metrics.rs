@@ -240,7 +240,11 @@ pub const METRICS: &[Metric] = &[
         "",
         "Largest lag of a fetching follower of a partition that this broker leads.",
     ),
-    counter("weir_refilled_bytes_total", "", "Corrupt bytes repaired from another replica."),
+    counter(
+        "weir_refilled_bytes_total",
+        "",
+        "Corrupt bytes repaired from another replica or from the bucket.",
+    ),
     counter(
         "weir_given_up_records_total",
         "",
@@ -261,6 +265,34 @@ pub const METRICS: &[Metric] = &[
         "",
         "Records by which a shadow lags its source cluster. A partition that is not being \
          replicated counts as at least 1.",
+    ),
+    // Scrubbing.
+    gauge(
+        "weir_scrub_interval_seconds",
+        "",
+        "The value of weir.scrub.interval.ms. With 0, a broker has no weir_scrub metrics.",
+    ),
+    gauge(
+        "weir_scrub_age_seconds",
+        "",
+        "Time since the broker last completed a scrub of all its replicas, or started its first.",
+    ),
+    gauge(
+        "weir_scrub_corrupt_partitions",
+        "",
+        "Replicas in which a scrub has found corrupt batches that are not repaired yet.",
+    ),
+    counter("weir_scrub_passes_total", "", "Completed scrubs of all replicas of this broker."),
+    counter("weir_scrub_bytes_total", "", "Bytes that the scrubber has read."),
+    counter(
+        "weir_scrub_corruptions_total",
+        "",
+        "Corrupt offset ranges and indexes that the scrubber has found, whether repaired or not.",
+    ),
+    counter(
+        "weir_scrub_metadata_repairs_total",
+        "",
+        "Corrupt files of the metadata log that this controller has rewritten from memory.",
     ),
     // Tiered storage.
     counter(

@@ -8,6 +8,7 @@ pub mod metrics;
 pub(crate) mod partition_log;
 pub(crate) mod request_counts;
 pub(crate) mod scaling_counts;
+pub(crate) mod scrub_status;
 pub(crate) mod security_counts;
 pub(crate) mod shadow_counts;
 pub(crate) mod stages;

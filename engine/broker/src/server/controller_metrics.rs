@@ -16,6 +16,7 @@ pub(crate) fn put(handle: &Handle, out: &mut String) {
     put_metric(out, "weir_quorum_leader", handle.leader_id().unwrap_or(-1));
     put_metric(out, "weir_quorum_high_watermark", status.high_watermark.load(Relaxed));
     put_metric(out, "weir_quorum_end_offset", status.end_offset.load(Relaxed));
+    put_metric(out, "weir_scrub_metadata_repairs_total", status.scrub_repairs.load(Relaxed));
     // Standby controllers export the counter too. Otherwise the series of a new active controller
     // would start with the elections of the failover, and `increase()` would miss them.
     let elections = [("clean", &status.clean_elections), ("unclean", &status.unclean_elections)];

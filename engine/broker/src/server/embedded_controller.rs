@@ -50,6 +50,7 @@ fn settings(
         election_timeout_ms: here.election_timeout_ms,
         fetch_timeout_ms: here.fetch_timeout_ms,
         snapshot_after_bytes: here.snapshot_after_bytes,
+        scrub_interval: config.scrub_interval,
         connections_max: here.connections_max,
         listener_security: here.listener_security.clone(),
         to_controllers: Arc::clone(&here.to_controllers),

@@ -17,10 +17,12 @@ use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::scaling_counts::ScalingCounts;
+use crate::observe::scrub_status::ScrubStatus;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
 use crate::quotas::meters::Meters;
 use crate::replication::checkpoint;
+use crate::scrub;
 use crate::server::acceptor::Acceptor;
 use crate::server::binding::{Bound, addresses_of, bind_all, bind_controller, served_at};
 use crate::server::cluster_conversion;
@@ -366,6 +368,7 @@ async fn prepare_to_serve(shard: &Rc<Shard>) {
     disk_space::check_directories(shard).await;
     create_initial_users(shard).await;
     overridden::report_own(shard);
+    scrub::start(shard).await;
 }
 
 /// Waits until a member of a cluster may lead; false: it was asked to stop before.
@@ -610,6 +613,7 @@ async fn start(mut config: Config, means: &mut HostResources) -> Result<Started,
         cluster: ClusterCounts::default(),
         throttles: Throttles::default(),
         scaling: ScalingCounts::default(),
+        scrub: ScrubStatus::default(),
         data_connections: AtomicUsize::new(0),
         spare_results: Spares::new(8 * shards),
         cache_budget: Arc::default(),

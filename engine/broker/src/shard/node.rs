@@ -12,6 +12,7 @@ use crate::observe::cluster_counts::ClusterCounts;
 use crate::observe::dead_letter_counts::DeadLetterCounts;
 use crate::observe::request_counts::RequestCounts;
 use crate::observe::scaling_counts::ScalingCounts;
+use crate::observe::scrub_status::ScrubStatus;
 use crate::observe::security_counts::SecurityCounts;
 use crate::observe::shadow_counts::ShadowCounts;
 use crate::observe::stages::StageTimes;
@@ -89,6 +90,7 @@ pub(crate) struct Node {
     pub(crate) remote: Arc<RemoteNode>,
     pub(crate) quota_meters: Meters,
     pub(crate) scaling: ScalingCounts,
+    pub(crate) scrub: ScrubStatus,
     /// The number of connections that have produced or consumed.
     pub(crate) data_connections: AtomicUsize,
     pub(crate) spare_results: Spares<Results>,

@@ -14,6 +14,7 @@ pub mod notes;
 pub(crate) mod open_file;
 pub mod preallocation;
 pub mod reserve;
+pub mod scrub_state;
 pub mod superblock;
 pub(crate) mod sync_behind;
 pub(crate) mod tenant;

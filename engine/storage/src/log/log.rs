@@ -27,6 +27,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What only memory that outlives the process holds is written once it is so much, or so old.
@@ -133,6 +134,8 @@ pub(super) struct LogState {
     pub(super) lag_retry_at: Nanos,
     /// After it refused a sync of what is written already: when to try that again.
     pub(super) sync_retry_at: Nanos,
+    /// Differs from that of every other log, and changes with each truncation.
+    pub(super) history: u64,
     /// Its part of the directory's preallocated space. Each flush updates it.
     pub(super) preallocated: Charge,
     /// The bytes written to segments, which `age_preallocation` halves.
@@ -145,6 +148,11 @@ pub(super) struct Reached {
     pub(super) segment: usize,
     pub(super) position: u32,
     pub(super) offset: Offset,
+}
+
+pub(super) fn new_history() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
 pub(crate) fn block_floor(position: u32) -> u32 {
@@ -231,6 +239,7 @@ impl Log {
                 sync_retry_at: Nanos::default(),
                 preallocated: Charge::new(home.reserve().preallocation()),
                 recent_bytes: 0,
+                history: new_history(),
             }),
             idle: Notify::default(),
             marks: TenantMarks::default(),

@@ -9,7 +9,7 @@ use crate::journal::frame::{Entry, EntryKind, LogPosition};
 use crate::journal::journal::Journaled;
 use crate::log::compact::CLEANED_FILE;
 use crate::log::index::SegmentIndex;
-use crate::log::log::{Log, Reached, block_floor, open_file};
+use crate::log::log::{Log, Reached, block_floor, new_history, open_file};
 use crate::log::segment::LogSegment;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{Offset, RecordBatch};
@@ -216,7 +216,7 @@ impl Log {
         let reached = Reached { segment: index, position: place.position, offset: place.offset };
         (state.written, state.synced) = (reached, reached);
         (state.journaled, state.kept) = (reached, reached);
-        state.log_end = place.offset;
+        (state.log_end, state.history) = (place.offset, new_history());
         state.epochs.truncate(place.offset);
         state.epochs_stored = false;
         state.check();

@@ -8,5 +8,6 @@ mod loaders;
 mod log;
 mod preallocation;
 mod retention;
+mod scrub;
 mod space;
 mod truncate;

@@ -37,7 +37,7 @@ fn health(address: &str) -> (Option<i32>, String) {
 fn a_standalone_broker_is_healthy() {
     let broker = Broker::start(&[]);
     let (code, checks) = health(&broker.address);
-    assert_eq!((code, checks.matches("=ok").count()), (Some(0), 6), "{checks}");
+    assert_eq!((code, checks.matches("=ok").count()), (Some(0), 9), "{checks}");
     let listing = Running::start(&broker.address, "cluster brokers").finish(b"");
     assert!(listing.status.success() && listing.stderr.is_empty(), "{listing:?}");
 }
@@ -70,7 +70,8 @@ fn records_survive_a_failover_and_health_names_each_fault() {
     let survivor = &brokers[(leader + 1) % 3];
     let one_down = "controller=ok fenced-brokers=failed unreachable-brokers=ok \
                     offline-partitions=ok under-min-isr-partitions=ok \
-                    under-replicated-partitions=failed ";
+                    under-replicated-partitions=failed log-directories=ok corrupt-records=ok \
+                    overdue-scrubs=ok ";
     until(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
 
     nodes[(leader + 2) % 3] = None;

@@ -368,7 +368,7 @@ fn the_offsets_log_is_compacted_before_it_grows() {
     client.create("t", 500);
     let offsets = |round: i64| (0..500).map(move |p| ("t", p, round * 1000 + i64::from(p)));
     let size = |client: &mut Client| {
-        let request = DescribeLogDirsRequest { topics: None };
+        let request = DescribeLogDirsRequest::default();
         let answer: DescribeLogDirsResponse = client.ask(&request, 4);
         let topics = answer.results.into_iter().flat_map(|dir| dir.topics);
         let own = topics.filter(|topic| topic.name == "__consumer_offsets");

@@ -245,7 +245,7 @@ fn shards_that_are_told_as_brokers_have_what_they_are_told_to_lead() {
     for (id, client) in &mut brokers {
         let listed: ListGroupsResponse = client.ask(&ListGroupsRequest::default(), 4);
         groups.extend(listed.groups.into_iter().map(|group| group.group_id));
-        let dirs: DescribeLogDirsResponse = client.ask(&DescribeLogDirsRequest { topics: None }, 4);
+        let dirs: DescribeLogDirsResponse = client.ask(&DescribeLogDirsRequest::default(), 4);
         let topics = dirs.results.into_iter().flat_map(|dir| dir.topics);
         let own: Vec<i32> = topics
             .filter(|topic| topic.name == "t")

@@ -107,6 +107,8 @@ message! {
     /// Null: all partitions.
     DescribeLogDirsRequest of DescribeLogDirs {
         topics: Option<Vec<DescribableLogDirTopic>> = None, _,
+        // An extension of Weir, which other brokers ignore.
+        with_health: bool = false, 2.. in 10_000,
     }
 }
 message! {
@@ -133,6 +135,17 @@ message! {
         topics: Vec<DescribeLogDirsTopic> = Vec::new(), _,
         total_bytes: i64 = -1, 4..,
         usable_bytes: i64 = -1, 4..,
+        // Only with `with_health`: a write has failed for lack of space.
+        is_full: bool = false, 2.. in 10_000,
+    }
+}
+message! {
+    /// Corrupt offsets that Weir's scrubber has found in a replica.
+    CorruptOffsets {
+        topic: String = String::new(), _,
+        partition_index: i32 = 0, _,
+        first_offset: i64 = 0, _,
+        last_offset: i64 = 0, _,
     }
 }
 message! {
@@ -141,6 +154,10 @@ message! {
         throttle_time_ms: i32 = 0, _,
         error_code: i16 = 0, 3..,
         results: Vec<DescribeLogDirsResult> = Vec::new(), _,
+        // Only with `with_health`, from a broker that scrubs.
+        scrub_age_ms: i64 = -1, 2.. in 10_000,
+        scrub_interval_ms: i64 = -1, 2.. in 10_001,
+        corrupt: Vec<CorruptOffsets> = Vec::new(), 2.. in 10_002,
     }
 }
 

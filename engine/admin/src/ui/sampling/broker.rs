@@ -71,7 +71,7 @@ impl Probe {
     async fn try_read_logs(&mut self, snapshot: &Snapshot) -> Result<(), String> {
         self.ends = self.link.request(&offsets_request(snapshot, self.id, LATEST)).await?;
         self.starts = self.link.request(&offsets_request(snapshot, self.id, EARLIEST)).await?;
-        let request = DescribeLogDirsRequest { topics: None };
+        let request = DescribeLogDirsRequest::default();
         let response: Option<DescribeLogDirsResponse> =
             self.link.request_if_supported(&request).await?;
         self.directories = response.map(|response| response.results).unwrap_or_default();

@@ -2,13 +2,16 @@
 
 use crate::api::context::Partitions;
 use crate::network::request::Request;
+use crate::observe::scrub_status;
 use crate::shard::moves::Stored;
+use crate::shard::node::Node;
 use crate::shard::response::{ResponseSize, read};
+use metadata::image::MetadataImage;
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::WireError;
 use wire::messages::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    CorruptOffsets, DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
@@ -60,9 +63,31 @@ pub(crate) async fn handle(
             topics: topics.into_iter().map(topic).collect(),
             total_bytes: total,
             usable_bytes: free,
+            is_full: asked.with_health && dir.reserve.is_disk_full(),
         });
     }
-    Ok(DescribeLogDirsResponse { results, ..Default::default() })
+    let mut response = DescribeLogDirsResponse { results, ..Default::default() };
+    if asked.with_health {
+        add_scrub_status(held.node(), &image, &mut response);
+    }
+    Ok(response)
+}
+
+fn add_scrub_status(node: &Node, image: &MetadataImage, response: &mut DescribeLogDirsResponse) {
+    let Some((state, interval)) = node.scrub.state().zip(node.config.scrub_interval) else {
+        return;
+    };
+    response.scrub_age_ms = scrub_status::age_ms(&state);
+    response.scrub_interval_ms = interval.as_millis() as i64;
+    for (id, ranges) in &state.corrupt {
+        let Some(topic) = image.by_id.get(&id.topic_id) else { continue };
+        response.corrupt.extend(ranges.iter().map(|range| CorruptOffsets {
+            topic: topic.name.to_string(),
+            partition_index: id.partition.0,
+            first_offset: range.start.0,
+            last_offset: range.end.0 - 1,
+        }));
+    }
 }
 
 /// What clients call a directory.

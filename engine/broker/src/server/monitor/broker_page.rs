@@ -84,6 +84,7 @@ impl BrokerPage {
         self.traffic.borrow().put(out);
         self.put_shard_figures(node, out);
         node.cluster.put(out);
+        node.scrub.put(node.config.scrub_interval, out);
         node.dead_letters.put(out);
         if node.is_shadow() {
             node.shadow.put(out);

@@ -33,8 +33,7 @@ pub(crate) async fn move_on(shared: Rc<Shared>, broker: SocketAddr) {
 /// Whether it was seen in its new place a little later.
 async fn move_one(shared: &Shared, peer: &mut Peer) -> Option<bool> {
     let any = |count: usize| shared.below(count.max(1) as u64) as usize;
-    let told: DescribeLogDirsResponse =
-        peer.ask(&DescribeLogDirsRequest { topics: None }, 4).await?;
+    let told: DescribeLogDirsResponse = peer.ask(&DescribeLogDirsRequest::default(), 4).await?;
     let to = any(2);
     let topics = &told.results[1 - to].topics;
     let topic = topics.get(any(topics.len()))?;
@@ -48,6 +47,6 @@ async fn move_one(shared: &Shared, peer: &mut Peer) -> Option<bool> {
     assert!(matches!(error, ErrorCode::None | ErrorCode::ReplicaNotAvailable), "{error:?}");
     shared.rest(60).await;
     let told: DescribeLogDirsResponse =
-        peer.ask(&DescribeLogDirsRequest { topics: Some(topics) }, 4).await?;
+        peer.ask(&DescribeLogDirsRequest { topics: Some(topics), ..Default::default() }, 4).await?;
     Some(!told.results[to].topics.first()?.partitions[0].is_future_key)
 }

@@ -4,4 +4,5 @@
 
 pub(crate) mod follower;
 pub(crate) mod replicated;
+mod scrubbing;
 pub(crate) mod world;

@@ -29,6 +29,7 @@ use crate::clients::visitors::{
 };
 use crate::models::controller::Controller;
 use crate::models::controller_node::{self, CONTROLLER, Node, PORT};
+use crate::scenarios::scrubbing;
 use crate::shape::{Shape, TopicSettings};
 use crate::shared::{Outcome, Phase, Shared, name_of};
 use broker::server::{self, HostResources, Utilization};
@@ -130,6 +131,7 @@ pub fn run_quorum(seed: u64) -> Outcome {
 fn run_under(seed: u64, own: bool) -> Outcome {
     let mut run = Run::new(seed, own);
     let began = run.world.now();
+    run.scrub_often();
     run.set_up();
     run.start_clients(own && seed.is_multiple_of(3));
     if let (Controllers::Model(node), 3) = (run.controllers.clone(), seed % 4) {
@@ -528,7 +530,15 @@ impl Run {
         }
     }
 
+    fn scrub_often(&mut self) {
+        let (name, value) = scrubbing::SCRUB_OFTEN;
+        self.settings.push((name, value.to_owned()));
+    }
+
     fn wear_out(&mut self) {
+        if !matches!(self.wear, Wear::Rot(_)) {
+            self.members.iter().for_each(|member| scrubbing::assert_no_finding(&member.disk));
+        }
         if self.wear == Wear::None || self.random.one_in(2) {
             return;
         }

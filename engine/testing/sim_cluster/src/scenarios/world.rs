@@ -13,6 +13,7 @@ use crate::clients::topics;
 use crate::clients::wake_ups;
 use crate::protocol::Protocol;
 use crate::scenarios::follower::{self, Follower};
+use crate::scenarios::scrubbing;
 use crate::shared::{ADDRESS, BROKER, Outcome, Phase, Shared, TOPICS};
 use broker::server::{self, HostResources};
 use config::Config;
@@ -72,6 +73,7 @@ pub fn run(seed: u64) -> Outcome {
     for _ in 0..TROUBLES {
         let ms = 5 + run.random.below(120);
         run.world.run_for(Duration::from_millis(ms));
+        scrubbing::assert_no_finding(&run.disk);
         run.trouble();
         if let Some(follower) = &mut run.follower {
             follower.trouble(&mut run.world);
@@ -124,6 +126,7 @@ impl Run {
         let session_ms = assigned::SESSION_MS.to_string();
         let settings = [
             ("weir.shards.as.brokers", as_brokers),
+            scrubbing::SCRUB_OFTEN,
             ("listeners", "PLAINTEXT://192.0.2.1:9092"),
             ("log.dirs", movers::log_dirs(self.has_moves)),
             ("log.segment.bytes", "1048576"),

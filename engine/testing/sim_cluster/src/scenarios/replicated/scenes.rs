@@ -810,7 +810,7 @@ fn a_late_answer_of_who_led_before_is_not_taken() {
     run.model().begin_move(WIDE, 0, &[2, 3].map(BrokerId));
     run.world.run_for(slow * 3);
     let mut peer = run.peer_of(3);
-    let all = DescribeLogDirsRequest { topics: None };
+    let all = DescribeLogDirsRequest::default();
     let told: DescribeLogDirsResponse = run.visit(async move |_| peer.ask(&all, 2).await.unwrap());
     let partitions = told.results[0].topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|one| one.partition_size).sum::<i64>(), one_record(0).len() as i64);

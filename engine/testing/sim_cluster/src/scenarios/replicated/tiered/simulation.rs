@@ -39,6 +39,7 @@ pub fn run_tiered(seed: u64) -> Outcome {
     run.shared = Shared::shaped(run.random.next_u64(), shape(&mut run.random));
     run.shared.brokers.set(run.brokers);
     run.settings.clone_from(&run.shared.shape.settings);
+    run.scrub_often();
     let mut cluster = Cluster::around(run, FakeStore::new());
     let began = cluster.run.world.now();
     let complete = cluster.set_up();

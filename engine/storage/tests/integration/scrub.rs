@@ -1,0 +1,120 @@
+//! A scrub finds every flipped bit, and nothing in a log that changes while it runs.
+
+use crate::space::{append, batch, flush_all, on_twin, partition, start};
+use model::{LogSettings, Offset, RecordBatch};
+use runtime::fs;
+use runtime::random::Random;
+use runtime::simulated::{Disk, Fault, Verb};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use storage::{Log, Refilled, Scrub};
+
+const SETTINGS: LogSettings = LogSettings { segment_bytes: 700_000, segment_ms: i64::MAX };
+
+async fn log_of(sizes: impl IntoIterator<Item = usize>) -> Rc<Log> {
+    let log = Log::create(&start(false).await.0, partition(0), SETTINGS).unwrap();
+    for bytes in sizes {
+        append(&log, &batch(&vec![bytes as u8; bytes]));
+        flush_all(&log, true).await;
+    }
+    log
+}
+
+fn first_segment(extension: &str) -> PathBuf {
+    format!("/d/partitions/{}/{:020}.{extension}", partition(0), 0).into()
+}
+
+/// The corrupt ranges, and the number of replaced indexes.
+async fn scrub(log: &Log) -> (Vec<Range<i64>>, usize) {
+    let (mut pass, mut found) = (Scrub::new(Offset::ZERO..Offset(i64::MAX)), (Vec::new(), 0));
+    while pass.next_offset().is_some() {
+        let step = log.scrub(&mut pass).await.unwrap();
+        found.0.extend(step.corruptions.iter().map(|one| one.offsets.start.0..one.offsets.end.0));
+        found.1 += usize::from(step.replaced_index.is_some());
+    }
+    found
+}
+
+#[test]
+fn every_flipped_bit_of_a_batch_is_found_with_its_offset() {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        let log = log_of([20_000, 20_000, 30, 20_000, 20_000, 300_000, 30]).await;
+        assert_eq!(scrub(&log).await, (Vec::new(), 0));
+        let size = |bytes| batch(&vec![0; bytes]).len() as u64;
+        let last = log.size_bytes() - size(30);
+        for (offset, position) in [(2, 2 * size(20_000)), (6, last)] {
+            for (at, bit) in (0..size(30)).flat_map(|at| [0, 7].map(|bit| (position + at, bit))) {
+                disk.flip_bit(&first_segment("log"), at, bit);
+                let (found, _) = scrub(&log).await;
+                assert!(found.len() == 1 && found[0].start == offset, "byte {at}: {found:?}");
+                disk.flip_bit(&first_segment("log"), at, bit);
+            }
+        }
+        // The batch spans two steps, and the next finding does not hide behind this one.
+        disk.flip_bit(&first_segment("log"), 100, 0);
+        disk.flip_bit(&first_segment("log"), last - 1, 0);
+        assert_eq!(scrub(&log).await.0, [0..1, 5..6]);
+    });
+}
+
+#[test]
+fn marked_range_is_repaired_by_the_original_batches() {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        let log = log_of([80_000; 10]).await;
+        let original = fs::read(&first_segment("log")).await.unwrap();
+        disk.flip_bit(&first_segment("log"), 150_000, 3);
+        let step = log.scrub(&mut Scrub::new(Offset::ZERO..Offset(9))).await.unwrap();
+        assert!(log.mark_for_repair(&step.corruptions[0]));
+        assert_eq!(log.rotten_from().await.unwrap(), Some(Offset(1)));
+        let (_, from_second) = RecordBatch::split_first(&original).unwrap();
+        assert!(matches!(log.refill(from_second).await.unwrap(), Refilled::Bytes(1..)));
+        assert_eq!(scrub(&log).await, (Vec::new(), 0));
+    });
+}
+
+#[test]
+fn corrupt_index_is_rewritten_and_lost_or_unreadable_bytes_are_found() {
+    let disk = Disk::default();
+    on_twin(&disk, async {
+        let log = log_of([100_000; 10]).await;
+        let index = fs::read(&first_segment("idx")).await.unwrap();
+        disk.flip_bit(&first_segment("idx"), 30, 1);
+        assert_eq!(scrub(&log).await, (Vec::new(), 1));
+        assert_eq!(fs::read(&first_segment("idx")).await.unwrap(), index);
+        let path = "00000.log".to_owned();
+        disk.add_fault(Fault { verb: Verb::Read, path, after: 1, times: 1, errno: 5 });
+        assert_eq!(scrub(&log).await.0, [Range { start: 2, end: 3 }]);
+        fs::remove_file(&first_segment("log")).unwrap();
+        assert_eq!(scrub(&log).await.0, [Range { start: 0, end: 6 }]);
+        log.delete_below(Offset(6)).await.unwrap();
+        assert_eq!(scrub(&log).await, (Vec::new(), 0));
+    });
+}
+
+#[test]
+fn truncation_deletion_and_appends_between_steps_cause_no_finding() {
+    for seed in 0..30 {
+        on_twin(&Disk::default(), async {
+            let mut random = Random::new(seed);
+            let log = log_of((0..30).map(|n| 1 + n * 7_000)).await;
+            let mut pass = Scrub::new(Offset::ZERO..Offset(i64::MAX));
+            while let Some(at) = pass.next_offset() {
+                let step = log.scrub(&mut pass).await.unwrap();
+                assert!(step.corruptions.is_empty() && step.replaced_index.is_none(), "{step:?}");
+                let near = at.plus(random.below(4) as i64).clamp(log.log_start(), log.log_end());
+                match random.below(4) {
+                    0 => _ = log.truncate(near).await.unwrap(),
+                    1 => log.delete_below(near).await.unwrap(),
+                    _ => {}
+                }
+                for _ in 0..random.below(12) {
+                    append(&log, &batch(&vec![1; 1 + random.below(150_000) as usize]));
+                    flush_all(&log, true).await;
+                }
+            }
+        });
+    }
+}
