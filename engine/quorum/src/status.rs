@@ -13,6 +13,9 @@ pub struct Status {
     pub(crate) is_active: AtomicBool,
     /// The ID of the active controller, or -1.
     pub(crate) leader_id: AtomicI32,
+    /// Whether this controller has had all committed metadata since its start, and is not waiting
+    /// to replace the voter of a lost disk.
+    pub has_caught_up: AtomicBool,
     /// The quorum's epoch.
     pub epoch: AtomicI32,
     /// The high watermark of the metadata log, or -1 while it is unknown.
@@ -38,6 +41,7 @@ impl Default for Status {
         Self {
             is_active: false.into(),
             leader_id: (-1).into(),
+            has_caught_up: false.into(),
             epoch: 0.into(),
             high_watermark: (-1).into(),
             end_offset: 0.into(),

@@ -14,6 +14,7 @@ use model::{ErrorCode, TopicId};
 use raft::{NodeId, VoteRequest as Vote};
 use runtime::timer;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, ControllerListener, ControllerRegistrationRequest,
@@ -102,6 +103,9 @@ pub(crate) async fn keep(node: Rc<Node>) {
             continue;
         }
         let known = voters.iter().find(|voter| voter.id == me.id);
+        if known.is_none_or(|known| known.key().is(&me.key())) {
+            node.handle.status.has_caught_up.store(true, Ordering::Relaxed);
+        }
         let kept = match known {
             Some(known) if *known == me => {
                 remember(&node, voters);

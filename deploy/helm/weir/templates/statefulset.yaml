@@ -90,7 +90,7 @@ spec:
             - {name: controller, containerPort: 9093}
             - {name: internal, containerPort: 9094}
             - {name: metrics, containerPort: 9404}
-          # /readyz depends on the other pods, so it must never cause a restart.
+          # /insyncz depends on the other pods, so it must never cause a restart.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
             periodSeconds: 2
@@ -101,8 +101,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # Updates and the disruption budget wait until a restarted pod is in sync again.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /insyncz, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 2

@@ -1,7 +1,7 @@
 //! Replication counters, and the state of a broker's contact with the active controller.
 
 use crate::observe::metrics::{put_header, put_metric};
-use metadata::image::MetadataImage;
+use metadata::image::{MetadataImage, NOBODY};
 use model::BrokerId;
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -16,6 +16,10 @@ pub(crate) struct ClusterCounts {
     pub(crate) metadata_as_of_ns: AtomicU64,
     /// The controller epoch of the last metadata record that the broker has applied.
     pub(crate) metadata_epoch: AtomicI32,
+    /// All replicas of this broker were in their ISR at some time since it was last fenced.
+    has_caught_up: AtomicBool,
+    /// Until then, the number of its replicas outside their ISR.
+    replicas_behind: AtomicUsize,
     isr_shrinks: AtomicUsize,
     isr_expands: AtomicUsize,
     pub(crate) refilled_bytes: AtomicUsize,
@@ -23,8 +27,27 @@ pub(crate) struct ClusterCounts {
 }
 
 impl ClusterCounts {
+    /// The number of replicas that the broker is waiting for, unless it has caught up.
+    pub(crate) fn catching_up(&self) -> Option<usize> {
+        (!self.has_caught_up.load(Relaxed)).then(|| self.replicas_behind.load(Relaxed))
+    }
+
+    /// A later lag does not count: under overload, it would take all brokers out of service at once.
+    /// Nor does a partition without a leader, which no replica can fetch.
+    fn follow_catch_up(&self, image: &MetadataImage, me: BrokerId) {
+        let is_fenced = image.brokers.get(&me).is_none_or(|broker| broker.is_fenced);
+        if is_fenced || !self.has_caught_up.load(Relaxed) {
+            let partitions = image.by_id.values().flat_map(|topic| &topic.partitions);
+            let own = partitions.filter(|one| one.leader != NOBODY && one.replicas.contains(&me));
+            let behind = own.filter(|one| !one.in_sync.contains(&me)).count();
+            self.replicas_behind.store(behind, Relaxed);
+            self.has_caught_up.store(!is_fenced && behind == 0, Relaxed);
+        }
+    }
+
     /// Counts the ISR changes of the partitions that this broker leads in `after`.
     pub(crate) fn on_image(&self, before: &MetadataImage, after: &MetadataImage, me: BrokerId) {
+        self.follow_catch_up(after, me);
         for (id, topic) in &after.by_id {
             let Some(old) = before.by_id.get(id).filter(|old| !Arc::ptr_eq(old, topic)) else {
                 continue;

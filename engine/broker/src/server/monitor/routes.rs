@@ -90,13 +90,15 @@ impl Routes {
         let page = match &*request.path {
             "/livez" => return check(self.status.check_live()),
             "/readyz" => return check(self.status.check_ready()),
+            "/insyncz" => return check(self.status.check_in_sync()),
             "/metrics" => self.metrics().await,
             "/metrics/groups" => match self.group_metrics().await {
                 Ok(page) => page,
                 Err(reason) => return check(Err(reason)),
             },
             _ => {
-                let routes = "The routes are /metrics, /metrics/groups, /livez and /readyz.\n";
+                let routes =
+                    "The routes are /metrics, /metrics/groups, /livez, /readyz and /insyncz.\n";
                 return Response::metrics(NotFound, routes.to_owned());
             }
         };

@@ -120,6 +120,21 @@ impl Status {
             Ok(())
         }
     }
+
+    /// Fails with the reason why a rolling restart must not stop the next node yet.
+    pub(super) fn check_in_sync(&self) -> Result<(), String> {
+        self.check_ready()?;
+        let member = self.broker.get().filter(|node| node.is_member());
+        if let Some(behind) = member.and_then(|node| node.cluster.catching_up()) {
+            return Err(format!(
+                "The broker is catching up: {behind} replicas are outside the ISR."
+            ));
+        }
+        match self.controller().is_none_or(|handle| handle.status.has_caught_up.load(Relaxed)) {
+            true => Ok(()),
+            false => Err("The controller lacks committed metadata, or its vote.".to_owned()),
+        }
+    }
 }
 
 #[cfg(test)]
