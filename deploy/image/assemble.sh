@@ -20,7 +20,8 @@ root=$work/root
 # Debian's BusyBox has no `nc -z`, which most health checks for Kafka use.
 packages=(libc6 libgcc-s1 bash libtinfo6 busybox netcat-openbsd libbsd0 libmd0)
 # User 1000 and every user of group 0 can write these directories.
-writable=(bitnami etc/confluent/docker etc/kafka home/appuser mnt/shared/config var/lib/kafka)
+writable=(bitnami etc/confluent/docker etc/kafka home/appuser mnt/shared/config var/lib/kafka
+    kafka tmp/kafka-logs tmp/kraft-{broker,combined,controller}-logs)
 
 download_packages() {
     local base
@@ -79,7 +80,7 @@ link_commands() {
 }
 
 create_directories() {
-    mkdir -p "$root"/{dev,proc,sys,run,tmp,var/tmp,bitnami/kafka/data,var/lib/kafka/data} \
+    mkdir -p "$root"/{dev,proc,sys,run,tmp,var/tmp,{bitnami/,var/lib/,}kafka/data} \
         "$root"/{etc/kafka/secrets,opt/kafka/config/kraft} "${writable[@]/#/$root/}" \
         "$root"/opt/{,bitnami/}kafka/{bin,config}
     chmod 1777 "$root"/{,var/}tmp

@@ -154,6 +154,7 @@ pub struct Config {
     pub transactions: TransactionConfig,
     pub transactions_partitions: i32,
     pub producer_id_expiration_ms: i64,
+    pub producer_ids_max: usize,
     pub fetch_sessions_max: usize,
     pub fetch_linger: Duration,
     pub remote: RemoteConfig,
@@ -214,9 +215,12 @@ impl Config {
     pub fn read(sources: &Sources) -> Result<Self, String> {
         let mut values = Values::read(&sources.entries)?;
         values.drop_stray_listener_settings();
+        sources.warnings.iter().for_each(|warning| values.warn(warning.clone()));
         if values.flag(STANDALONE) {
             values = values.without_roles();
         }
+        values = values.without_unused_quorum();
+        values.drop_tiering_without_store();
         let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
         let config = Self::clustered_or_standalone(&values);
         let config = config.map_err(|why| file + &values.redact(&why))?;
@@ -311,9 +315,10 @@ impl Config {
             transactions: values.transactions(),
             transactions_partitions: number("transaction.state.log.num.partitions") as i32,
             producer_id_expiration_ms: number("producer.id.expiration.ms"),
+            producer_ids_max: number("weir.producer.ids.per.partition.max") as usize,
             fetch_sessions_max: number("max.incremental.fetch.session.cache.slots") as usize,
             fetch_linger: Duration::from_millis(number("weir.fetch.linger.ms") as u64),
-            remote: values.remote(roles)?,
+            remote: values.remote()?,
             shadow: values.shadow()?,
             member: None,
             controller,

@@ -9,6 +9,7 @@
 
 mod config;
 mod environment;
+mod file_encoding;
 mod initial_users;
 pub mod kafka_settings;
 mod limits;

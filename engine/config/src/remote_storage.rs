@@ -1,6 +1,5 @@
 //! The settings of tiered storage.
 
-use crate::roles::Roles;
 use crate::values::Values;
 use metadata::alterations::{REMOTE_COPY_RATE, REMOTE_FETCH_RATE};
 use metadata::remote_storage_settings::{self, STORE_URL, SYSTEM_ENABLE};
@@ -37,11 +36,23 @@ pub struct RemoteConfig {
 }
 
 impl Values {
-    pub(super) fn remote(&self, roles: Roles) -> Result<RemoteConfig, String> {
+    /// A broker without a store cannot tier topics, so it must not accept tiered ones.
+    pub(super) fn drop_tiering_without_store(&mut self) {
+        let is_controller_only = self.roles().is_ok_and(|roles| roles.controller && !roles.broker);
+        if self.text(STORE_URL).is_empty() && self.flag(SYSTEM_ENABLE) && !is_controller_only {
+            self.set.remove(SYSTEM_ENABLE);
+            self.warn(format!(
+                "{SYSTEM_ENABLE}=true has no effect without an object store, so all records stay \
+                 on the local disks. Set {STORE_URL} to s3://BUCKET/PREFIX or file:///DIR."
+            ));
+        }
+    }
+
+    pub(super) fn remote(&self) -> Result<RemoteConfig, String> {
         let time = |name| Duration::from_millis(self.number(name) as u64);
         let rate = |name| Some(self.number(name)).filter(|rate| *rate < i64::MAX);
         Ok(RemoteConfig {
-            store: self.store(roles)?,
+            store: self.store()?,
             object_bytes: self.number("weir.remote.object.bytes") as usize,
             uploads_max: self.number("weir.remote.uploads.max") as usize,
             upload_interval: time("weir.remote.upload.interval.ms"),
@@ -56,20 +67,13 @@ impl Values {
         })
     }
 
-    fn store(&self, roles: Roles) -> Result<Option<StoreConfig>, String> {
+    fn store(&self) -> Result<Option<StoreConfig>, String> {
         let store = StoreConfig::from_settings(&|name| self.set.get(name).cloned())?;
-        let is_controller_only = roles.controller && !roles.broker;
         match (&store, self.set.get(SYSTEM_ENABLE).map(String::as_str)) {
             (Some(_), Some("false")) => {
                 return Err(format!(
                     "{SYSTEM_ENABLE}=false contradicts {STORE_URL}, which enables tiered storage; \
                      remove one of them"
-                ));
-            }
-            (None, Some("true")) if !is_controller_only => {
-                return Err(format!(
-                    "{SYSTEM_ENABLE}=true needs an object store; set {STORE_URL} to \
-                     s3://BUCKET/PREFIX or file:///DIR"
                 ));
             }
             (Some(_), _) => {}
@@ -119,9 +123,7 @@ mod tests {
     #[test]
     fn settings_that_cannot_take_effect_are_refused_or_reported() {
         for (text, expected) in [
-            (format!("{SYSTEM_ENABLE}=true"), STORE_URL),
             (format!("{URL} {SYSTEM_ENABLE}=false"), "remove one of them"),
-            (format!("{SYSTEM_ENABLE}=true {PLUG_IN}"), STORE_URL),
             (format!("{URL} log.local.retention.ms=9 log.retention.ms=8"), "log.retention.ms=8"),
             ("weir.remote.storage.url=ftp://host/dir".to_owned(), STORE_URL),
         ] {
@@ -130,6 +132,9 @@ mod tests {
         }
         // Earlier releases started with these, because tiered storage is off.
         assert!(config(&format!("{PLUG_IN} log.local.retention.ms=9 log.retention.ms=8")).is_ok());
+        let local = config(&format!("{SYSTEM_ENABLE}=true {PLUG_IN}")).unwrap();
+        assert!(local.warnings.iter().any(|one| one.contains(STORE_URL)), "{:?}", local.warnings);
+        assert_eq!(local.value_of(Setting::find(SYSTEM_ENABLE).unwrap()).0, "false");
         let warnings = config("weir.remote.uploads.max=2").unwrap().warnings;
         assert!(warnings[0].contains("has no effect without"), "{warnings:?}");
     }

@@ -106,7 +106,7 @@ settings! {
     "Format of the log on standard error. With json, each line is one JSON object.";
     "weir.metrics.listen" = "", Text("HOST:PORT"),
     "Address of the Prometheus endpoints /metrics and /metrics/groups, and of the health checks \
-     /livez and /readyz. If empty, they are disabled.";
+     /livez, /readyz and /insyncz. If empty, they are disabled.";
     "weir.metrics.names" = "weir", Text("weir|kafka"),
     "With kafka, the node also exports the metric names that Strimzi's dashboards and \
      kafka_exporter use.";
@@ -607,6 +607,9 @@ settings! {
      rejected.";
     "producer.id.expiration.ms" = "86400000", Int("MS", 1, MAX),
     "Time without a write after which a producer's deduplication state expires.";
+    "weir.producer.ids.per.partition.max" = "1000000", Int("N", 100, INT_MAX),
+    "Number of unexpired producer IDs, of about 250 bytes each, at which a partition evicts the \
+     quarter that was idle longest. A retry of an evicted producer is stored again.";
 
     ["Connections and requests"]
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),

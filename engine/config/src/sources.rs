@@ -2,6 +2,7 @@
 //!
 //! This module knows only the syntax of each form. Its errors never quote a value.
 
+use crate::file_encoding;
 use crate::values::{Entry, SYNONYMS, canonical};
 use std::path::Path;
 
@@ -19,6 +20,8 @@ pub struct Sources {
     pub(super) of_environment: std::ops::Range<usize>,
     /// The limit of the default number of shards where no CPU quota applies.
     pub(super) default_shards_max: Option<usize>,
+    /// What the node logs about its sources once it starts.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Sources {
@@ -61,8 +64,11 @@ impl Sources {
             let entries = properties::parse(&properties::decode(bytes));
             self.implied_listeners = Some(self.entries.len());
             self.set("listeners", KAFKA_LISTENERS);
-            for entry in entries.map_err(|why| format!("{path}: {why}"))? {
-                self.push(&entry.name, &entry.value, format!("{path}:{}: ", entry.line));
+            for mut entry in entries.map_err(|why| format!("{path}: {why}"))? {
+                let origin = format!("{path}:{}: ", entry.line);
+                let warnings = file_encoding::reconcile(&mut entry);
+                self.warnings.extend(warnings.iter().map(|warning| format!("{origin}{warning}")));
+                self.push(&entry.name, &entry.value, origin);
             }
             return Ok(());
         }

@@ -18,6 +18,12 @@ const REPLICATION: [&str; 5] = [
     "share.coordinator.state.topic.replication.factor",
 ];
 
+/// Whether a broker or a controller has stored data in this directory.
+pub(super) fn is_used(dir: &str) -> bool {
+    let names = ["superblock.0", "superblock.1", "__cluster_metadata-0"];
+    names.iter().any(|name| Path::new(dir).join(name).exists())
+}
+
 impl Values {
     /// Removes the settings that make this node part of a cluster.
     pub(super) fn without_roles(mut self) -> Self {
@@ -28,6 +34,21 @@ impl Values {
         }
         self.set.retain(|name, _| name != SERVERS && name != VOTERS);
         self
+    }
+
+    /// A file without roles that names only its own node as a controller describes a single broker.
+    pub(super) fn without_unused_quorum(self) -> Self {
+        let named = [VOTERS, SERVERS].into_iter().find(|name| !self.text(name).is_empty());
+        match named.filter(|_| self.list(ROLES).is_empty() && self.is_sole_controller()) {
+            Some(name) => {
+                self.warn(format!(
+                    "{name} has no effect without {ROLES}, so this broker is standalone. To form a \
+                     cluster, set {ROLES}=broker,controller."
+                ));
+                self.without_roles()
+            }
+            None => self,
+        }
     }
 
     /// Refuses to store one replica where the configuration asks for more.

@@ -205,3 +205,14 @@ fn initial_users_have_the_syntax_of_add_scram() {
         assert_refused(&users.replace(from, to), "--add-scram");
     }
 }
+
+#[test]
+fn voters_without_roles_run_standalone_only_if_they_name_this_node_alone() {
+    let of =
+        |voters: &str| Config::from_pairs([("controller.quorum.voters".into(), voters.into())]);
+    let config = of("1@127.0.0.1:19093").unwrap();
+    assert!(config.member.is_none() && config.warnings[0].contains("standalone"));
+    for voters in ["2@127.0.0.1:19093", "1@127.0.0.1:19093,2@127.0.0.1:19094"] {
+        assert!(of(voters).unwrap_err().contains("process.roles"));
+    }
+}

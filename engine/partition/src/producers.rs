@@ -152,6 +152,10 @@ pub struct Producers {
     next_proof: u64,
     undo: VecDeque<Undo>,
     changes: u64,
+    /// The most producers that it keeps. A temporary state has `PRODUCERS_PER_PARTITION_MAX`.
+    limit: Option<usize>,
+    /// The producers that the limit has evicted since `take_evicted`.
+    evicted: usize,
 }
 
 impl Producers {
@@ -481,7 +485,7 @@ impl Producers {
 
     /// Ids cost a client nothing: of too many those go that have been idle longest.
     fn make_room(&mut self) {
-        if self.entries.len() < PRODUCERS_PER_PARTITION_MAX {
+        if self.entries.len() < self.limit.unwrap_or(PRODUCERS_PER_PARTITION_MAX) {
             return;
         }
         let mut times: Vec<i64> = self.entries.values().map(|entry| entry.last_ms).collect();
@@ -497,7 +501,19 @@ impl Producers {
             left -= usize::from(goes);
             !goes
         });
+        self.evicted += quarter - left;
         assert!(self.open.len() <= self.entries.len(), "what is open is a producer's");
+    }
+
+    /// Sets the number of producers at which a quarter of them are evicted.
+    pub fn set_limit(&mut self, limit: usize) {
+        assert!(limit >= 4, "an eviction frees at least one entry");
+        self.limit = Some(limit);
+    }
+
+    /// The number of producers that were evicted before they expired, since the last call.
+    pub fn take_evicted(&mut self) -> usize {
+        std::mem::take(&mut self.evicted)
     }
 
     /// How often anything changed: whether a snapshot would say something new.
@@ -914,11 +930,12 @@ mod tests {
         let left: Vec<_> = rig.producers.iter().map(|shown| shown.producer.id.0).collect();
         assert_eq!(left, [1]);
         // Ids are free: there is a bound to how many are remembered.
-        for id in 0..PRODUCERS_PER_PARTITION_MAX as i64 + 10 {
+        rig.producers.set_limit(1000);
+        for id in 0..1010 {
             rig.append(&produced(100 + id, 0, 0, 1, false), None).unwrap();
             rig.producers.on_written(rig.end);
         }
-        assert!(rig.producers.iter().count() <= PRODUCERS_PER_PARTITION_MAX);
+        assert_eq!((rig.producers.iter().count(), rig.producers.take_evicted()), (761, 250));
         assert!(rig.producers.is_open(Producer { id: ProducerId(1), epoch: 0 }));
     }
 }

@@ -176,6 +176,7 @@ pub(crate) fn all(
     documentation: bool,
     synonyms: bool,
 ) -> Vec<DescribeConfigsEntry> {
+    let is_sole_broker = node.is_alone() && image.brokers.len() <= 1;
     let of = |setting: &Setting| {
         let (value, is_set) = node.config.value_of(setting);
         let value = match setting.name {
@@ -185,7 +186,10 @@ pub(crate) fn all(
             }
             // A node of its own is both.
             "process.roles" if value.is_empty() => "broker,controller".to_owned(),
-            name if is_of_copies(name) && node.is_alone() => "1".to_owned(),
+            // In a cluster, a configured value is obeyed, and a default yields only to its size.
+            name if is_of_copies(name) && (!node.is_member() || !is_set && is_sole_broker) => {
+                "1".to_owned()
+            }
             _ => value,
         };
         let synonym = |value: &str, source| DescribeConfigsSynonym {

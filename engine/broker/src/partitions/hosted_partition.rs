@@ -626,6 +626,13 @@ impl HostedPartition {
             self.wake_copies(host);
         }
         self.producers.borrow_mut().on_written(flushed.written);
+        if let evicted @ 1.. = self.producers.borrow_mut().take_evicted() {
+            self.complain(&event!(
+                "Evicted the producer IDs that were idle longest, so their retries are no longer \
+                 deduplicated. Reuse producers, or raise weir.producer.ids.per.partition.max.",
+                evicted = evicted
+            ));
+        }
         if self.producers.is_due(flushed.durable) {
             runtime::spawn(Rc::clone(self).save_producers());
         }

@@ -58,7 +58,7 @@ impl ProducerState {
 
     /// What the snapshot and the log say, after a start. Batches that cannot be read cost what is known of
     /// producers up to them, and readers of committed records are refused there (`Producers::unsure`).
-    pub(crate) async fn recover(log: &Log, name: &str) -> Self {
+    pub(crate) async fn recover(log: &Log, name: &str, limit: usize) -> Self {
         let (start, end) = (log.log_start(), log.log_end());
         let stored = match log.load_beside(FILE).await {
             Ok(stored) => stored,
@@ -76,6 +76,7 @@ impl ProducerState {
         let (mut producers, from) =
             snapshot.filter(|(_, to)| *to <= end).unwrap_or_else(|| (Producers::default(), start));
         let (saved_changes, was_unsure) = (producers.changes(), producers.unsure().is_some());
+        producers.set_limit(limit);
         if from < start {
             producers.on_log_start_unread(start);
         }

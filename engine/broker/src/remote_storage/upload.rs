@@ -183,6 +183,7 @@ async fn cut(
     let (hosted, config) = (leader.hosted, &leader.shard.node.config);
     let (log, object_bytes) = (&hosted.log, config.remote.object_bytes);
     let mut producers = producers_at_end(leader, head).await?;
+    producers.set_limit(config.producer_ids_max);
     let mut builder =
         ObjectBuilder::new(head.end, object_bytes, leader.shard.node.remote.buffers());
     let (mut epochs, mut last_header_crc) = (Vec::<(LeaderEpoch, Offset)>::new(), 0);

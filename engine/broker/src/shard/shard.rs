@@ -451,7 +451,8 @@ impl Shard {
                     log.set_offline();
                     None
                 });
-                let producers = ProducerState::recover(&log, &name).await;
+                let limit = self.node.config.producer_ids_max;
+                let producers = ProducerState::recover(&log, &name, limit).await;
                 // The topic may have been deleted meanwhile.
                 let image = self.image();
                 // Or the partition may have moved away.
@@ -499,6 +500,7 @@ impl Shard {
             }
             Role::Leads | Role::Copies => Leader::new(epoch, start, log.log_end()),
         };
+        producers.borrow_mut().set_limit(self.node.config.producer_ids_max);
         let name = format!("{}-{}", topic.name, id.partition).into();
         let tier = Tier::new(self.node.tiers(), recorded_start);
         let hosted = HostedPartition::new(name, leader, log, producers, tier, topic.flushing, role);

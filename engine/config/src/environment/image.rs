@@ -2,12 +2,24 @@
 
 use super::bitnami;
 use crate::sources::Sources;
+use crate::standalone;
 use std::path::Path;
 
 pub(super) const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 const ORIGIN: &str = "the image's default";
 /// Without a CPU limit, a container usually shares its host with many others.
 const SHARDS_MAX: usize = 4;
+const OWN_DIR: &str = "/var/lib/kafka/data";
+/// The default log directories of other images, each with the highest mount point that stands for
+/// it: Bitnami's, Kafka's default, those of Kafka's sample files, and Debezium's.
+const REPLACED_DIRS: [(&str, &str); 6] = [
+    ("/bitnami/kafka/data", "/bitnami"),
+    ("/tmp/kafka-logs", "/tmp/kafka-logs"),
+    ("/tmp/kraft-combined-logs", "/tmp/kraft-combined-logs"),
+    ("/tmp/kraft-broker-logs", "/tmp/kraft-broker-logs"),
+    ("/tmp/kraft-controller-logs", "/tmp/kraft-controller-logs"),
+    ("/kafka/data", "/kafka"),
+];
 
 /// The configuration file that is mounted where Apache's or Bitnami's image looks for one.
 #[must_use]
@@ -33,14 +45,33 @@ pub(super) fn on_all_addresses(listeners: &str) -> String {
     listeners.split(',').map(str::trim).map(replace).collect::<Vec<_>>().join(",")
 }
 
-/// The log directory, given the content of `/proc/self/mountinfo`.
-pub(super) fn log_directory(mounts: &str) -> &'static str {
-    let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-    match points.any(|point| ["/bitnami", "/bitnami/kafka", "/bitnami/kafka/data"].contains(&point))
-    {
-        true => "/bitnami/kafka/data",
-        false => "/var/lib/kafka/data",
-    }
+/// The log directory and a warning, given the content of `/proc/self/mountinfo`.
+///
+/// A volume at the default directory of a replaced image is used, because the container's own
+/// volume is removed with the container. A directory that has Weir's data keeps its place.
+pub(super) fn log_directory(
+    mounts: &str,
+    has_data: impl Fn(&str) -> bool,
+) -> (&'static str, Option<String>) {
+    let points: Vec<&str> = mounts.lines().filter_map(|line| line.split(' ').nth(4)).collect();
+    let is_mounted = |(dir, top): &&(&str, &str)| {
+        let holds =
+            |point: &&str| Path::new(dir).starts_with(point) && Path::new(point).starts_with(top);
+        points.iter().any(holds)
+    };
+    let mounted: Vec<&str> = REPLACED_DIRS.iter().filter(is_mounted).map(|(dir, _)| *dir).collect();
+    // Earlier releases always chose Bitnami's directory if it was mounted, and otherwise their own.
+    let earlier = mounted.first().copied().filter(|dir| *dir == REPLACED_DIRS[0].0);
+    let with_data =
+        [earlier.unwrap_or(OWN_DIR)].into_iter().chain(mounted.clone()).find(|dir| has_data(dir));
+    let chosen = with_data.or(mounted.first().copied()).unwrap_or(OWN_DIR);
+    let warning = mounted.iter().find(|dir| **dir != chosen).map(|unused| {
+        format!(
+            "The volume at {unused} is not used, and the records are in {chosen}. Make sure that \
+             this directory outlives the container, or move its content and set log.dirs."
+        )
+    });
+    (chosen, warning)
 }
 
 /// Bitnami's image runs these scripts at the first start. They may create users or ACLs.
@@ -57,7 +88,11 @@ pub(super) fn check_init_scripts(dir: &Path) -> Result<(), String> {
 
 pub(super) fn add_defaults(sources: &mut Sources, is_bitnami: bool) {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    sources.fill("log.dirs", log_directory(&mounts), ORIGIN);
+    if sources.names().all(|name| name != "log.dirs") {
+        let (dir, warning) = log_directory(&mounts, standalone::is_used);
+        sources.fill("log.dirs", dir, ORIGIN);
+        sources.warnings.extend(warning);
+    }
     sources.fill("weir.metrics.listen", &format!("{}:9404", all_addresses()), ORIGIN);
     if sources.given("listeners").is_none() {
         sources.fill("listeners", &format!("PLAINTEXT://{}:9092", all_addresses()), ORIGIN);

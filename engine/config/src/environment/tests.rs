@@ -193,10 +193,30 @@ fn mounted_files_supply_keystores_and_passwords() {
 }
 
 #[test]
-fn data_goes_to_bitnamis_directory_only_if_a_volume_is_there() {
-    let of = |point: &str| image::log_directory(&format!("1 0 0:1 / {point} rw - ext4 /dev/a rw"));
-    assert_eq!(of("/bitnami"), "/bitnami/kafka/data");
-    assert_eq!(of("/bitnami/kafka/config"), "/var/lib/kafka/data");
+fn data_goes_to_a_volume_at_the_default_directory_of_a_replaced_image() {
+    let of = |point: &str, with_data: &str| {
+        let mounts = ["/", "/var/lib/kafka/data", point].map(|at| format!("1 0 0:1 / {at} rw"));
+        let (dir, warning) = image::log_directory(
+            &mounts.join(
+                "
+",
+            ),
+            |dir| dir == with_data,
+        );
+        (dir, warning.is_some())
+    };
+    let own = "/var/lib/kafka/data";
+    assert_eq!(of("/bitnami", ""), ("/bitnami/kafka/data", false));
+    assert_eq!(of("/bitnami", own), ("/bitnami/kafka/data", false));
+    for dir in ["/tmp/kafka-logs", "/tmp/kraft-combined-logs", "/kafka/data"] {
+        assert_eq!(
+            [of(dir, ""), of(dir, dir), of(dir, own)],
+            [(dir, false), (dir, false), (own, true)]
+        );
+    }
+    for point in ["/bitnami/kafka/config", "/tmp", "/kafka/config"] {
+        assert_eq!(of(point, ""), (own, false));
+    }
 }
 
 #[test]
