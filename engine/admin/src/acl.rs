@@ -1,8 +1,8 @@
 //! `weir acl`: who may do what.
 
 use super::failures::{all_fine, refused};
-use super::view::{Format, View, print_line};
-use auth::acl::{CLUSTER, Kind, Operation};
+use super::view::{Format, View, print_line, warn};
+use auth::acl::{Acl, CLUSTER, Kind, Operation};
 use clap::{Args, Subcommand};
 use client::Cluster;
 use serde_json::json;
@@ -199,8 +199,11 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
             "specify a resource: --topic, --group, --transactional-id or --cluster".to_owned()
         );
     }
-    // Kafka would store an ACL with such a host, and never apply it.
-    auth::acl::check_host(&rule.host)?;
+    // Kafka would store such an ACL and never apply it, which is unsafe only if it denies.
+    match auth::acl::check_can_match(&rule.principal, &rule.host) {
+        Err(why) if permission_type == ALLOW => warn(&format!("the ACL allows nothing: {why}")),
+        other => other?,
+    }
     let mut creations = Vec::new();
     for (resource_type, resource_pattern_type, resource_name) in on {
         creations.extend(rule.operations.iter().map(|operation| AclCreation {
@@ -212,6 +215,11 @@ async fn create(cluster: &mut Cluster, rule: &Rule, permission_type: i8) -> Resu
             operation: operation.number(),
             permission_type,
         }));
+    }
+    for one in &creations {
+        // The broker would create the others.
+        let resource = (one.resource_type, one.resource_pattern_type, &*one.resource_name);
+        Acl::stored(resource, &one.principal, &one.host, one.operation, permission_type)?;
     }
     let count = creations.len();
     let request = CreateAclsRequest { creations };
@@ -248,10 +256,11 @@ async fn remove(
     let request =
         DeleteAclsRequest { filters: wanted(on, false).into_iter().map(filter).collect() };
     let told: DeleteAclsResponse = cluster.ask_controller(&request).await?;
-    let failed = told.filter_results.iter().filter(|result| result.error_code != 0);
-    let failed =
-        failed.map(|one| refused("ACLs", one.error_code, one.error_message.as_deref())).collect();
-    all_fine(failed)?;
+    let of_filters = told.filter_results.iter().map(|one| (one.error_code, &one.error_message));
+    let matches = told.filter_results.iter().flat_map(|one| &one.matching_acls);
+    let results = of_filters.chain(matches.map(|one| (one.error_code, &one.error_message)));
+    let failed = results.filter(|(code, _)| *code != 0);
+    all_fine(failed.map(|(code, message)| refused("ACLs", code, message.as_deref())).collect())?;
     let count: usize = told.filter_results.iter().map(|one| one.matching_acls.len()).sum();
     print_line(&format!("{count} ACLs removed"));
     Ok(())

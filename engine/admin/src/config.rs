@@ -3,16 +3,18 @@
 use super::failures::{all_fine, refused};
 use super::flags::{DryRun, pair};
 use super::units;
-use super::view::{Format, View, print_line};
+use super::view::{Format, View, print_line, warn};
 use clap::{Subcommand, ValueEnum};
 use client::Cluster;
+use model::ErrorCode;
 use model::text::{REDACTED, is_secret_name, redacted};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
     AlterConfigsResourceResponse, DescribeConfigsEntry, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, IncrementalConfig, IncrementalConfigsResource,
+    DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig,
+    IncrementalConfigsResource,
 };
 
 const SET: i8 = 0;
@@ -188,6 +190,19 @@ pub(crate) async fn entries(
     name: &str,
     documentation: bool,
 ) -> Result<Vec<DescribeConfigsEntry>, String> {
+    let result = described(cluster, kind, name, documentation).await?;
+    if result.error_code != 0 {
+        return Err(refused(name, result.error_code, result.error_message.as_deref()));
+    }
+    Ok(result.configs)
+}
+
+async fn described(
+    cluster: &mut Cluster,
+    kind: Kind,
+    name: &str,
+    documentation: bool,
+) -> Result<DescribeConfigsResult, String> {
     let resource = DescribeConfigsResource {
         resource_type: kind.code(),
         resource_name: name.to_owned(),
@@ -202,12 +217,7 @@ pub(crate) async fn entries(
         Some(address) => cluster.ask_at(&address, &request).await?,
         None => cluster.ask(&request).await?,
     };
-    let result = response.results.into_iter().next();
-    let result = result.ok_or("the broker returned no result")?;
-    if result.error_code != 0 {
-        return Err(refused(name, result.error_code, result.error_message.as_deref()));
-    }
-    Ok(result.configs)
+    response.results.into_iter().next().ok_or_else(|| "the broker returned no result".to_owned())
 }
 
 /// A broker's settings are asked of that broker.
@@ -257,14 +267,24 @@ pub(crate) async fn set_on_broker(
     Ok(set.map(|entry| entry.name).collect())
 }
 
-/// The settings a topic has of its own.
+/// The settings that a topic overrides. If the ACLs hide them, it warns and returns `None`.
 pub(crate) async fn own_settings(
     cluster: &mut Cluster,
     topic: &str,
-) -> Result<BTreeMap<String, String>, String> {
-    let entries = entries(cluster, Kind::Topic, topic, false).await?;
-    let own = entries.into_iter().filter(|entry| entry.config_source == SOURCE_TOPIC);
-    Ok(own.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect())
+) -> Result<Option<BTreeMap<String, String>>, String> {
+    let result = described(cluster, Kind::Topic, topic, false).await?;
+    let what = format!("cannot read the settings of {topic}");
+    let failure = || refused(&what, result.error_code, result.error_message.as_deref());
+    match ErrorCode::from_code(result.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => {
+            warn(&failure());
+            return Ok(None);
+        }
+        _ => return Err(failure()),
+    }
+    let own = result.configs.into_iter().filter(|entry| entry.config_source == SOURCE_TOPIC);
+    Ok(Some(own.map(|entry| (entry.name, entry.value.unwrap_or_default())).collect()))
 }
 
 /// Changes settings.

@@ -25,6 +25,14 @@ pub(super) fn all_fine(failures: Vec<String>) -> Result<(), String> {
     if failures.is_empty() { Ok(()) } else { Err(failures.join(&SEPARATOR)) }
 }
 
+/// As `all_fine`, for the checks that a command makes before its first change.
+pub(super) fn unchanged_if_any(mut failures: Vec<String>) -> Result<(), String> {
+    if !failures.is_empty() {
+        failures.push("nothing was changed".to_owned());
+    }
+    all_fine(failures)
+}
+
 /// Splits an error into the failures that [`all_fine`] joined, to print each on its own line.
 pub(super) fn split(error: &str) -> impl Iterator<Item = &str> {
     error.split(SEPARATOR.as_str())

@@ -1,27 +1,20 @@
-//! `weir group`.
+//! `weir group`: its subcommands, and those that only display groups.
 
 use super::failures::{all_fine, refused};
+use super::group_changes::{To, delete, delete_offsets, reset};
+use super::group_state::{Assigned, Shown, described, position};
 use super::lag::{self, PartitionLag};
-use super::offsets::{EARLIEST, LATEST, Partition, list};
-use super::share_group::{self, ShareOffset};
+use super::offsets::{EARLIEST, LATEST, Lookups, Partition, offline_coordinators};
+use super::share_group;
+use super::units;
 use super::view::{Format, View, print_line};
-use super::{streams_group, units};
 use clap::{ArgGroup, Subcommand};
 use client::Cluster;
-use model::ErrorCode;
 use serde_json::json;
 use std::collections::BTreeMap;
-use wire::ApiKey;
-use wire::consumer_protocol::partitions_of;
-use wire::messages::{
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest,
-    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedAssignment,
-    DescribedConsumer, DescribedConsumerGroup, DescribedGroupMember, DescribedShareGroup,
-    DescribedShareMember, DescribedStreamsGroup, DescribedStreamsMember, ListGroupsRequest,
-    ListGroupsResponse, ListedGroup, OffsetCommitPartition, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
-    OffsetDeleteResponse, OffsetDeleteTopic,
-};
+use wire::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
@@ -169,163 +162,10 @@ async fn list_groups(
         ]);
     }
     view.show(format);
-    Ok(())
+    offline_coordinators(cluster, OFFSETS_TOPIC).await?.map_or(Ok(()), Err)
 }
 
-/// A group of any protocol.
-struct Shown {
-    state: String,
-    /// That of the group, and that of its target assignment; classic groups tell none.
-    epochs: Option<[i32; 2]>,
-    /// Members share partitions, and what is done is known record by record.
-    is_share: bool,
-    members: Vec<ShownMember>,
-}
-
-struct ShownMember {
-    member_id: String,
-    instance_id: Option<String>,
-    client_id: String,
-    client_host: String,
-    /// Only members of groups of the consumer protocol are in epochs, and have a target.
-    epoch: Option<i32>,
-    /// Only ordinary consumers say what they have.
-    assigned: Option<Assigned>,
-    target: Option<Assigned>,
-    /// Members of streams groups have tasks, and are to have some.
-    tasks: Option<[Vec<String>; 2]>,
-}
-
-/// Partitions by topic.
-type Assigned = BTreeMap<String, Vec<i32>>;
-
-async fn described(cluster: &mut Cluster, group: &str) -> Result<Shown, String> {
-    let address = cluster.coordinator_of(group).await?;
-    if cluster.speaks(ApiKey::ConsumerGroupDescribe).await? {
-        let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![group.to_owned()],
-            ..Default::default()
-        };
-        let response: ConsumerGroupDescribeResponse = cluster.ask_at(&address, &request).await?;
-        let found = response.groups.into_iter().next();
-        // Of the classic protocol, it is asked for by the older request.
-        if let Some(found) = found.filter(|found| found.error_code == 0) {
-            return Ok(of_consumer_protocol(found));
-        }
-    }
-    if let Some(found) = share_group::described(cluster, &address, group).await? {
-        return Ok(of_share_group(found));
-    }
-    if let Some(found) = streams_group::described(cluster, &address, group).await? {
-        return Ok(of_streams_group(found));
-    }
-    let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
-    let response: DescribeGroupsResponse = cluster.ask_at(&address, &request).await?;
-    let found = response.groups.into_iter().next();
-    let found = found.ok_or("the broker returned no result for the group")?;
-    if found.error_code != 0 {
-        return Err(refused(group, found.error_code, found.error_message.as_deref()));
-    }
-    if found.group_state == "Dead" {
-        return Err(refused(group, ErrorCode::GroupIdNotFound.code(), None));
-    }
-    let is_consumer = found.protocol_type == "consumer";
-    let member = |member: DescribedGroupMember| ShownMember {
-        member_id: member.member_id,
-        instance_id: member.group_instance_id,
-        client_id: member.client_id,
-        client_host: member.client_host,
-        epoch: None,
-        assigned: partitions_of(&member.member_assignment).filter(|_| is_consumer),
-        target: None,
-        tasks: None,
-    };
-    let members = found.members.into_iter().map(member).collect();
-    Ok(Shown { state: found.group_state, epochs: None, is_share: false, members })
-}
-
-fn assigned(assignment: DescribedAssignment) -> Assigned {
-    let topics = assignment.topic_partitions.into_iter();
-    topics.map(|topic| (topic.topic_name, topic.partitions)).collect()
-}
-
-fn of_share_group(group: DescribedShareGroup) -> Shown {
-    let member = |member: DescribedShareMember| ShownMember {
-        member_id: member.member_id,
-        instance_id: None,
-        client_id: member.client_id,
-        client_host: member.client_host,
-        epoch: Some(member.member_epoch),
-        assigned: Some(assigned(member.assignment)),
-        target: None,
-        tasks: None,
-    };
-    let members = group.members.into_iter().map(member).collect();
-    let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: true, members }
-}
-
-fn of_streams_group(group: DescribedStreamsGroup) -> Shown {
-    let topology = group.topology.as_ref();
-    let member = |member: DescribedStreamsMember| ShownMember {
-        tasks: Some([&member.assignment, &member.target_assignment].map(streams_group::names)),
-        assigned: Some(streams_group::read_by(&member.assignment, topology)),
-        member_id: member.member_id,
-        instance_id: member.instance_id,
-        client_id: member.client_id,
-        client_host: member.client_host,
-        epoch: Some(member.member_epoch),
-        target: None,
-    };
-    let members = group.members.into_iter().map(member).collect();
-    let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: false, members }
-}
-
-fn of_consumer_protocol(group: DescribedConsumerGroup) -> Shown {
-    let member = |member: DescribedConsumer| ShownMember {
-        member_id: member.member_id,
-        instance_id: member.instance_id,
-        client_id: member.client_id,
-        client_host: member.client_host,
-        epoch: Some(member.member_epoch),
-        assigned: Some(assigned(member.assignment)),
-        target: Some(assigned(member.target_assignment)),
-        tasks: None,
-    };
-    let members = group.members.into_iter().map(member).collect();
-    let epochs = Some([group.group_epoch, group.assignment_epoch]);
-    Shown { state: group.group_state, epochs, is_share: false, members }
-}
-
-/// Where a group is in each partition, and what it has left to do if the broker says that.
-async fn position(
-    cluster: &mut Cluster,
-    group: &str,
-    is_share: bool,
-) -> Result<BTreeMap<Partition, ShareOffset>, String> {
-    if is_share {
-        return share_group::offsets(cluster, group).await;
-    }
-    let committed = committed(cluster, group).await?;
-    let offset = |(partition, start)| (partition, ShareOffset { start, lag: None, counts: None });
-    Ok(committed.into_iter().map(offset).collect())
-}
-
-async fn committed(cluster: &mut Cluster, group: &str) -> Result<BTreeMap<Partition, i64>, String> {
-    let found = cluster.committed_offsets(group).await?;
-    let topics = found.map_err(|error| refused(group, error.code(), None))?;
-    let mut offsets = BTreeMap::new();
-    for topic in topics {
-        for partition in &topic.partitions {
-            let key = (topic.name.clone(), partition.partition_index);
-            offsets.extend(partition.committed_offset.map(|offset| (key, offset)));
-        }
-    }
-    Ok(offsets)
-}
-
-const OFFSET_COLUMNS: [&str; 9] = [
+const OFFSET_COLUMNS: [&str; 10] = [
     "GROUP",
     "TOPIC",
     "PARTITION",
@@ -335,10 +175,15 @@ const OFFSET_COLUMNS: [&str; 9] = [
     "CONSUMER-ID",
     "HOST",
     "CLIENT-ID",
+    "DELETED-UNREAD",
 ];
 
 /// The group, and its lag in each partition that has a committed offset or a consumer.
-async fn lags(cluster: &mut Cluster, group: &str) -> Result<(Shown, Vec<PartitionLag>), String> {
+async fn lags(
+    cluster: &mut Cluster,
+    group: &str,
+    lookups: &mut Lookups,
+) -> Result<(Shown, Vec<PartitionLag>), String> {
     let shown = described(cluster, group).await?;
     let position = position(cluster, group, shown.is_share).await?;
     // Several members of a share group may have a partition. One of them is shown.
@@ -351,23 +196,23 @@ async fn lags(cluster: &mut Cluster, group: &str) -> Result<(Shown, Vec<Partitio
     let mut partitions: Vec<Partition> = position.keys().chain(owners.keys()).cloned().collect();
     partitions.sort();
     partitions.dedup();
-    let ends = list(cluster, &partitions, LATEST, false).await?;
-    let starts = list(cluster, &partitions, EARLIEST, false).await?;
+    let ends = lookups.list(cluster, &partitions, LATEST).await?;
+    let starts = lookups.list(cluster, &partitions, EARLIEST).await?;
     let lag = |partition: Partition| {
         let (current, end) = (position.get(&partition), ends.get(&partition).copied());
-        // Deleted records cannot be consumed, so they are no lag.
-        let start = starts.get(&partition).copied().unwrap_or(0);
-        let to_end = |(at, end): (&ShareOffset, i64)| (end - at.start.max(start)).max(0);
+        let up_to = |offset: Option<&i64>| Some((offset? - current?.start).max(0));
         let reported = current.and_then(|current| current.lag);
         PartitionLag {
             committed: current.map(|current| current.start),
             end,
-            lag: reported.or_else(|| current.zip(end).map(to_end)),
+            lag: reported.or(up_to(end.as_ref())),
+            deleted: up_to(starts.get(&partition)),
             owner: owners.get(&partition).copied(),
             partition,
         }
     };
-    let lags = partitions.into_iter().map(lag).collect();
+    let lags: Vec<PartitionLag> = partitions.into_iter().map(lag).collect();
+    lag::warn_of_deleted(group, &lags);
     Ok((shown, lags))
 }
 
@@ -376,14 +221,16 @@ async fn lag_by_topic(
     mut groups: Vec<String>,
     format: Format,
 ) -> Result<(), String> {
+    let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
     if groups.is_empty() {
+        failures.extend(offline_coordinators(cluster, OFFSETS_TOPIC).await?);
         let all = all_groups(cluster, Vec::new()).await?;
         groups = all.into_iter().map(|(group, _)| group.group_id).collect();
         groups.dedup();
     }
-    let (mut view, mut failures) = (lag::view(), Vec::new());
+    let mut view = lag::view();
     for group in groups {
-        failures.extend(match lags(cluster, &group).await {
+        failures.extend(match lags(cluster, &group, &mut lookups).await {
             Ok((shown, partitions)) => {
                 let partitions = lag::with_unread(cluster, partitions).await?;
                 lag::add_rows(&mut view, &group, &shown.state, &partitions)
@@ -391,6 +238,7 @@ async fn lag_by_topic(
             Err(why) => vec![why],
         });
     }
+    failures.extend(lookups.failures());
     view.show(format);
     all_fine(failures)
 }
@@ -401,16 +249,16 @@ async fn describe(
     format: Format,
 ) -> Result<(), String> {
     let mut view = View::new(&OFFSET_COLUMNS);
-    let mut failures = Vec::new();
+    let (mut lookups, mut failures) = (Lookups::default(), Vec::new());
     for group in groups {
-        let (shown, partitions) = match lags(cluster, &group).await {
+        let (shown, partitions) = match lags(cluster, &group, &mut lookups).await {
             Ok(found) => found,
             Err(why) => {
                 failures.push(why);
                 continue;
             }
         };
-        for PartitionLag { partition, committed, end, lag, owner } in partitions {
+        for PartitionLag { partition, committed, end, lag, deleted, owner } in partitions {
             let owner = owner.map(|index| &shown.members[index]);
             view.row(vec![
                 json!(group),
@@ -422,12 +270,14 @@ async fn describe(
                 json!(owner.map(|member| &member.member_id)),
                 json!(owner.map(|member| &member.client_host)),
                 json!(owner.map(|member| &member.client_id)),
+                json!(deleted),
             ]);
         }
         if format == Format::Table && shown.members.is_empty() {
             print_line(&format!("group {group} has no members ({})", shown.state));
         }
     }
+    failures.extend(lookups.failures());
     view.show(format);
     all_fine(failures)
 }
@@ -481,205 +331,4 @@ async fn members(cluster: &mut Cluster, groups: Vec<String>, format: Format) -> 
     }
     view.show(format);
     all_fine(failures)
-}
-
-async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result<(), String> {
-    let mut failures = Vec::new();
-    for group in groups {
-        let address = cluster.coordinator_of(&group).await?;
-        let request = DeleteGroupsRequest { groups_names: vec![group] };
-        let response: DeleteGroupsResponse = cluster.ask_at(&address, &request).await?;
-        for result in response.results {
-            if result.error_code == 0 {
-                print_line(&format!("{}: deleted", result.group_id));
-            } else {
-                failures.push(refused(&result.group_id, result.error_code, None));
-            }
-        }
-    }
-    all_fine(failures)
-}
-
-/// TOPIC or TOPIC:0,1 as partitions; without numbers all that the topic has.
-async fn partitions_named(
-    cluster: &mut Cluster,
-    named: &[String],
-) -> Result<Vec<Partition>, String> {
-    let mut partitions = Vec::new();
-    for text in named {
-        let (topic, indexes) = match text.split_once(':') {
-            Some((topic, indexes)) => (topic, Some(indexes)),
-            None => (text.as_str(), None),
-        };
-        let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
-        let found = metadata.topics.first().filter(|topic| topic.error_code == 0);
-        let found = found.ok_or_else(|| format!("topic {topic} does not exist"))?;
-        let all: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
-        let wanted = match indexes {
-            None => all.clone(),
-            Some(indexes) => indexes
-                .split(',')
-                .map(|index| index.parse().map_err(|_| format!("{text:?} is not TOPIC:0,1")))
-                .collect::<Result<_, _>>()?,
-        };
-        for index in wanted {
-            if !all.contains(&index) {
-                return Err(format!("topic {topic} has no partition {index}"));
-            }
-            partitions.push((topic.to_owned(), index));
-        }
-    }
-    partitions.sort();
-    partitions.dedup();
-    Ok(partitions)
-}
-
-async fn delete_offsets(
-    cluster: &mut Cluster,
-    group: String,
-    topics: Vec<String>,
-) -> Result<(), String> {
-    let partitions = partitions_named(cluster, &topics).await?;
-    if described(cluster, &group).await.is_ok_and(|shown| shown.is_share) {
-        let mut topics: Vec<String> = partitions.into_iter().map(|(topic, _)| topic).collect();
-        topics.dedup();
-        let told = share_group::forget(cluster, &group, topics).await?;
-        let forgotten = told.iter().filter_map(|told| told.as_ref().ok());
-        forgotten.for_each(|topic| print_line(&format!("{topic}: offsets deleted")));
-        return all_fine(told.into_iter().filter_map(Result::err).collect());
-    }
-    let mut by_topic: BTreeMap<String, Vec<OffsetDeletePartition>> = BTreeMap::new();
-    for (topic, partition_index) in partitions {
-        by_topic.entry(topic).or_default().push(OffsetDeletePartition { partition_index });
-    }
-    let topics =
-        by_topic.into_iter().map(|(name, partitions)| OffsetDeleteTopic { name, partitions });
-    let request = OffsetDeleteRequest { group_id: group.clone(), topics: topics.collect() };
-    let address = cluster.coordinator_of(&group).await?;
-    let response: OffsetDeleteResponse = cluster.ask_at(&address, &request).await?;
-    if response.error_code != 0 {
-        return Err(refused(&group, response.error_code, None));
-    }
-    let mut failures = Vec::new();
-    for topic in response.topics {
-        for partition in topic.partitions {
-            let what = format!("{}-{}", topic.name, partition.partition_index);
-            if partition.error_code == 0 {
-                print_line(&format!("{what}: offsets deleted"));
-            } else {
-                failures.push(refused(&what, partition.error_code, None));
-            }
-        }
-    }
-    all_fine(failures)
-}
-
-/// Where offsets are to go.
-#[derive(Clone, Copy)]
-enum To {
-    Offset(i64),
-    Shifted(i64),
-    Time(i64),
-}
-
-async fn reset(
-    cluster: &mut Cluster,
-    group: String,
-    topics: Vec<String>,
-    to: To,
-    execute: bool,
-    format: Format,
-) -> Result<(), String> {
-    let is_share = described(cluster, &group).await.is_ok_and(|shown| shown.is_share);
-    let before: BTreeMap<Partition, i64> = position(cluster, &group, is_share)
-        .await?
-        .into_iter()
-        .map(|(partition, offset)| (partition, offset.start))
-        .collect();
-    let partitions = if topics.is_empty() {
-        before.keys().cloned().collect()
-    } else {
-        partitions_named(cluster, &topics).await?
-    };
-    if partitions.is_empty() {
-        return Err(format!("group {group} has no offsets; name topics with --topic"));
-    }
-    let starts = list(cluster, &partitions, EARLIEST, false).await?;
-    let ends = list(cluster, &partitions, LATEST, false).await?;
-    let found = match to {
-        To::Time(time) => list(cluster, &partitions, time, false).await?,
-        _ => BTreeMap::new(),
-    };
-    let mut view = View::new(&["GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"]);
-    let mut by_topic: BTreeMap<String, Vec<(i32, i64)>> = BTreeMap::new();
-    for partition in partitions {
-        let what = || format!("{}-{}", partition.0, partition.1);
-        let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
-            return Err(format!("{}: the partition leader is unavailable", what()));
-        };
-        let now = before.get(&partition).copied();
-        let new = match to {
-            To::Offset(offset) => offset,
-            To::Shifted(by) => now
-                .ok_or_else(|| format!("{}: the group has no offset to shift", what()))?
-                .saturating_add(by),
-            // No record so late: the end.
-            To::Time(_) => found.get(&partition).copied().filter(|o| *o >= 0).unwrap_or(end),
-        };
-        let new = new.clamp(start, end);
-        view.row(vec![
-            json!(group),
-            json!(partition.0),
-            json!(partition.1),
-            json!(now),
-            json!(new),
-        ]);
-        by_topic.entry(partition.0).or_default().push((partition.1, new));
-    }
-    match execute {
-        true if is_share => share_group::begin_at(cluster, &group, by_topic).await?,
-        true => commit(cluster, &group, by_topic).await?,
-        false => {}
-    }
-    view.show(format);
-    if !execute && format == Format::Table {
-        print_line("nothing was changed; add --execute to reset the offsets");
-    }
-    Ok(())
-}
-
-async fn commit(
-    cluster: &mut Cluster,
-    group: &str,
-    by_topic: BTreeMap<String, Vec<(i32, i64)>>,
-) -> Result<(), String> {
-    let partition = |(partition_index, committed_offset)| OffsetCommitPartition {
-        partition_index,
-        committed_offset,
-        committed_metadata: Some(String::new()),
-        ..Default::default()
-    };
-    let topics = by_topic.into_iter().map(|(name, partitions)| OffsetCommitTopic {
-        name,
-        partitions: partitions.into_iter().map(partition).collect(),
-        ..Default::default()
-    });
-    let request = OffsetCommitRequest {
-        group_id: group.to_owned(),
-        topics: topics.collect(),
-        ..Default::default()
-    };
-    let address = cluster.coordinator_of(group).await?;
-    let response: OffsetCommitResponse = cluster.ask_at(&address, &request).await?;
-    let failed = response.topics.iter().flat_map(|topic| &topic.partitions);
-    match failed.into_iter().find(|partition| partition.error_code != 0) {
-        None => Ok(()),
-        Some(partition) => match ErrorCode::from_code(partition.error_code) {
-            ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress => Err(format!(
-                "group {group} has members; stop them first, or they would overwrite the new \
-                 offsets"
-            )),
-            error => Err(refused(group, error.code(), None)),
-        },
-    }
 }

@@ -1,7 +1,7 @@
 //! The lag of groups, summed for each topic.
 
 use super::offsets::Partition;
-use super::view::View;
+use super::view::{View, warn};
 use client::Cluster;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -11,8 +11,10 @@ pub(super) struct PartitionLag {
     pub(super) partition: Partition,
     pub(super) committed: Option<i64>,
     pub(super) end: Option<i64>,
-    /// The offsets that can still be read. It is unknown without `committed` or `end`.
+    /// The offsets from `committed` to `end`, as in Kafka. It is unknown without one of them.
     pub(super) lag: Option<i64>,
+    /// The part of the lag below the log start offset, which the group can never read.
+    pub(super) deleted: Option<i64>,
     /// The index of a member to which the partition is assigned.
     pub(super) owner: Option<usize>,
 }
@@ -31,11 +33,26 @@ pub(super) async fn with_unread(
         let name = topic.name.unwrap_or_default();
         let all = topic.partitions.iter().map(|one| (name.clone(), one.partition_index));
         lags.extend(all.filter(|partition| !known.contains(partition)).map(|partition| {
-            PartitionLag { partition, committed: None, end: None, lag: None, owner: None }
+            PartitionLag {
+                partition,
+                committed: None,
+                end: None,
+                lag: None,
+                deleted: None,
+                owner: None,
+            }
         }));
     }
     lags.sort_by(|a, b| a.partition.cmp(&b.partition));
     Ok(lags)
+}
+
+/// Warns if retention or DeleteRecords has overtaken the group.
+pub(super) fn warn_of_deleted(group: &str, partitions: &[PartitionLag]) {
+    let deleted = partitions.iter().filter_map(|one| one.deleted).fold(0, i64::saturating_add);
+    if deleted > 0 {
+        warn(&format!("group {group}: {deleted} records were deleted before the group read them"));
+    }
 }
 
 pub(super) fn view() -> View {
@@ -48,6 +65,7 @@ pub(super) fn view() -> View {
         "PARTITIONS",
         "UNASSIGNED",
         "UNCOMMITTED",
+        "DELETED-UNREAD",
     ])
 }
 
@@ -77,6 +95,7 @@ pub(super) fn add_rows(
             json!(of_topic.len()),
             json!(of_topic.iter().filter(|one| one.owner.is_none()).count()),
             json!(of_topic.iter().filter(|one| one.committed.is_none()).count()),
+            json!(of_topic.iter().filter_map(|one| one.deleted).reduce(i64::saturating_add)),
         ]);
     }
     failures
@@ -93,6 +112,7 @@ mod tests {
             committed,
             end: None,
             lag,
+            deleted: None,
             owner: None,
         };
         let partitions = [

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod acl;
+mod backoff;
 mod bootstrap;
 mod cluster;
 mod config;
@@ -12,6 +13,8 @@ mod connection;
 mod failures;
 mod flags;
 mod group;
+mod group_changes;
+mod group_state;
 mod lag;
 mod offsets;
 pub mod output;
@@ -19,6 +22,7 @@ mod profiles;
 mod quota;
 mod records;
 mod share_group;
+mod sizes;
 mod streams_group;
 mod topic;
 mod topic_changes;

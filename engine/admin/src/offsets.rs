@@ -1,8 +1,10 @@
-//! Offsets asked of each partition's leader.
+//! Looks offsets up at the leaders of their partitions. A failed lookup never counts as "no record".
 
+use crate::backoff::Backoff;
+use crate::failures::{all_fine, refused};
 use client::Cluster;
 use model::ErrorCode;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     MetadataResponse,
@@ -14,78 +16,210 @@ pub(crate) const EARLIEST: i64 = -2;
 /// A partition by its topic's name.
 pub(crate) type Partition = (String, i32);
 
-/// The first offset at or after `timestamp` (ms, `LATEST` or `EARLIEST`) of each partition, or -1
-/// if there is none. With `read_committed`, the end is the last stable offset. Partitions without a
-/// leader are omitted, and an unreachable leader is an error.
+/// The first offset at or after a timestamp, or -1 if no record is that late.
+pub(crate) type Offsets = BTreeMap<Partition, i64>;
+
+/// What to ask for: a timestamp in milliseconds, `LATEST` or `EARLIEST`. With `read_committed`, the
+/// latest offset is the last stable offset.
+#[derive(Clone, Copy)]
+pub(crate) struct Query {
+    pub(crate) timestamp: i64,
+    pub(crate) read_committed: bool,
+}
+
+impl From<i64> for Query {
+    fn from(timestamp: i64) -> Self {
+        Self { timestamp, read_committed: false }
+    }
+}
+
+/// Why a partition has no offset.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Missing {
+    NoLeader,
+    /// The leader did not respond, for this reason.
+    Unreachable(String),
+    Refused(ErrorCode),
+}
+
+/// The lookups of one command. It remembers their failures, and asks no broker again that timed out.
+#[derive(Default)]
+pub(crate) struct Lookups {
+    pub(crate) missing: BTreeMap<Partition, Missing>,
+    unreachable: BTreeMap<i32, String>,
+}
+
+/// The offset of every partition. It retries through a leader election.
+///
+/// # Errors
+/// A partition has no offset. A command that changes something must not go on without it.
 pub(crate) async fn list(
     cluster: &mut Cluster,
     partitions: &[Partition],
-    timestamp: i64,
-    read_committed: bool,
-) -> Result<BTreeMap<Partition, i64>, String> {
-    let mut failures = BTreeMap::new();
-    let found = list_reachable(cluster, partitions, timestamp, read_committed, &mut failures).await;
-    failures.into_values().next().map_or(found, Err)
-}
-
-/// As `list`, but records the failure of a leader by its id and skips the leaders that have one.
-pub(crate) async fn list_reachable(
-    cluster: &mut Cluster,
-    partitions: &[Partition],
-    timestamp: i64,
-    read_committed: bool,
-    failures: &mut BTreeMap<i32, String>,
-) -> Result<BTreeMap<Partition, i64>, String> {
-    let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
-    topics.sort();
-    topics.dedup();
-    let mut found = BTreeMap::new();
-    if topics.is_empty() {
-        return Ok(found);
-    }
-    let metadata = cluster.metadata(Some(topics)).await?;
-    let leaders = leaders_of(&metadata);
-    let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-    for (topic, index) in partitions {
-        if let Some(leader) = leaders.get(&(topic.clone(), *index)) {
-            by_leader.entry(*leader).or_default().entry(topic).or_default().push(*index);
+    query: impl Into<Query> + Copy,
+) -> Result<Offsets, String> {
+    let (mut found, mut backoff) = (Offsets::new(), Backoff::for_elections(cluster));
+    loop {
+        let mut lookups = Lookups::default();
+        let rest: Vec<Partition> =
+            partitions.iter().filter(|one| !found.contains_key(one)).cloned().collect();
+        found.extend(lookups.attempt(cluster, &rest, query.into()).await?);
+        let is_final =
+            |why: &Missing| matches!(why, Missing::Refused(error) if !error.is_retriable());
+        if lookups.missing.is_empty()
+            || lookups.missing.values().any(is_final)
+            || !backoff.wait().await
+        {
+            return all_fine(lookups.failures()).map(|()| found);
         }
     }
-    for (leader, topics) in by_leader {
-        let address = cluster.address_of(leader).filter(|_| !failures.contains_key(&leader));
-        let Some(address) = address else { continue };
-        let partition = |index: i32| ListOffsetsPartition {
-            partition_index: index,
-            timestamp,
-            ..Default::default()
-        };
-        let topic = |(name, indexes): (&str, Vec<i32>)| ListOffsetsTopic {
-            name: name.to_owned(),
-            partitions: indexes.into_iter().map(partition).collect(),
-        };
-        let request = ListOffsetsRequest {
-            topics: topics.into_iter().map(topic).collect(),
-            timeout_ms: 30_000,
-            isolation_level: i8::from(read_committed),
-            ..Default::default()
-        };
-        let response: ListOffsetsResponse = match cluster.ask_at(&address, &request).await {
-            Ok(response) => response,
-            Err(why) => {
-                failures.insert(leader, why);
-                continue;
+}
+
+impl Lookups {
+    /// The offsets that are available now, for a command that only displays them.
+    pub(crate) async fn list(
+        &mut self,
+        cluster: &mut Cluster,
+        partitions: &[Partition],
+        query: impl Into<Query> + Copy,
+    ) -> Result<Offsets, String> {
+        let mut backoff = Backoff::for_propagation();
+        loop {
+            let earlier = std::mem::take(&mut self.missing);
+            let found = self.attempt(cluster, partitions, query.into()).await?;
+            // A broker learns that it leads a new partition a moment after others have.
+            let is_new = |(partition, why): (&Partition, &Missing)| {
+                !earlier.contains_key(partition)
+                    && matches!(why, Missing::Refused(error) if error.is_retriable())
+            };
+            if !self.missing.iter().any(is_new) || !backoff.wait().await {
+                self.missing.extend(earlier);
+                return Ok(found);
+            }
+            self.missing = earlier;
+        }
+    }
+
+    /// One line for each cause, which names its first partition.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        let mut causes: Vec<(&Missing, &Partition, usize)> = Vec::new();
+        for (partition, why) in &self.missing {
+            match causes.iter_mut().find(|(known, ..)| *known == why) {
+                Some((.., more)) => *more += 1,
+                None => causes.push((why, partition, 0)),
+            }
+        }
+        let line = |(why, (topic, index), more): (&Missing, &Partition, usize)| {
+            let more =
+                if more > 0 { format!(" and {more} more partitions") } else { String::new() };
+            let what = format!("cannot look up the offset of {topic}-{index}{more}");
+            match why {
+                Missing::NoLeader => format!("{what}: the partition leader is unavailable"),
+                Missing::Unreachable(why) => format!("{what}: {why}"),
+                Missing::Refused(error) => refused(&what, error.code(), None),
             }
         };
-        for topic in response.topics {
-            for partition in topic.partitions {
-                if ErrorCode::from_code(partition.error_code) == ErrorCode::None {
-                    let key = (topic.name.clone(), partition.partition_index);
-                    found.insert(key, partition.offset);
+        causes.into_iter().map(line).collect()
+    }
+
+    /// Each partition is afterwards either in the result or in `missing`.
+    async fn attempt(
+        &mut self,
+        cluster: &mut Cluster,
+        partitions: &[Partition],
+        query: Query,
+    ) -> Result<Offsets, String> {
+        let topics: BTreeSet<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+        let mut found = Offsets::new();
+        if topics.is_empty() {
+            return Ok(found);
+        }
+        let metadata = cluster.metadata(Some(topics.into_iter().collect())).await?;
+        let (leaders, mut by_leader) = (leaders_of(&metadata), BTreeMap::<_, Vec<_>>::new());
+        for partition in partitions {
+            let topic =
+                || metadata.topics.iter().find(|one| one.name.as_ref() == Some(&partition.0));
+            match leaders.get(partition).and_then(|id| Some((*id, cluster.address_of(*id)?))) {
+                Some(leader) => by_leader.entry(leader).or_default().push(partition),
+                None => {
+                    let error = topic().map(|one| one.error_code).filter(|code| *code != 0);
+                    let why =
+                        error.map(ErrorCode::from_code).map_or(Missing::NoLeader, Missing::Refused);
+                    self.missing.insert(partition.clone(), why);
                 }
             }
         }
+        for ((leader, address), led) in by_leader {
+            let response: Result<ListOffsetsResponse, String> = match self.unreachable.get(&leader)
+            {
+                Some(why) => Err(why.clone()),
+                None => cluster.ask_at(&address, &request(&led, query)).await,
+            };
+            let results = response.map(results_of).inspect_err(|why| {
+                self.unreachable.insert(leader, why.clone());
+            });
+            for partition in led {
+                let why = match results.as_ref().map(|results| results.get(partition)) {
+                    Ok(Some((ErrorCode::None, offset))) => {
+                        found.insert(partition.clone(), *offset);
+                        continue;
+                    }
+                    Ok(Some((error, _))) => Missing::Refused(*error),
+                    Ok(None) => Missing::Unreachable("the leader returned no result".to_owned()),
+                    Err(why) => Missing::Unreachable(why.clone()),
+                };
+                self.missing.insert(partition.clone(), why);
+            }
+        }
+        Ok(found)
     }
-    Ok(found)
+}
+
+fn request(
+    partitions: &[&Partition],
+    Query { timestamp, read_committed }: Query,
+) -> ListOffsetsRequest {
+    let mut topics: BTreeMap<&String, Vec<ListOffsetsPartition>> = BTreeMap::new();
+    for (topic, partition_index) in partitions {
+        let partition = ListOffsetsPartition {
+            partition_index: *partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        topics.entry(topic).or_default().push(partition);
+    }
+    let topic =
+        |(name, partitions): (&String, _)| ListOffsetsTopic { name: name.clone(), partitions };
+    ListOffsetsRequest {
+        topics: topics.into_iter().map(topic).collect(),
+        timeout_ms: 30_000,
+        isolation_level: i8::from(read_committed),
+        ..Default::default()
+    }
+}
+
+fn results_of(response: ListOffsetsResponse) -> BTreeMap<Partition, (ErrorCode, i64)> {
+    let mut results = BTreeMap::new();
+    for topic in response.topics {
+        for one in topic.partitions {
+            let result = (ErrorCode::from_code(one.error_code), one.offset);
+            results.insert((topic.name.clone(), one.partition_index), result);
+        }
+    }
+    results
+}
+
+/// A failure if partitions of a coordinator's topic are offline. No broker lists what is in those.
+pub(crate) async fn offline_coordinators(
+    cluster: &mut Cluster,
+    topic: &str,
+) -> Result<Option<String>, String> {
+    let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
+    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    let offline = partitions.filter(|one| one.leader_id < 0).count();
+    Ok((offline > 0).then(|| {
+        format!("the list may be incomplete: {offline} partitions of {topic} are offline")
+    }))
 }
 
 /// The leaders of the partitions that have one.

@@ -1,7 +1,8 @@
 //! What `weir group` asks of share groups (KIP-932), whose offsets are not committed by members.
 
+use super::backoff::Backoff;
 use super::failures::{all_fine, refused};
-use super::offsets::Partition;
+use super::offsets::{Offsets, Partition};
 use super::view::{Format, View};
 use client::Cluster;
 use model::ErrorCode;
@@ -37,8 +38,26 @@ pub(super) async fn described(
     }
     let group_ids = vec![group.to_owned()];
     let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
-    let response: ShareGroupDescribeResponse = cluster.ask_at(address, &request).await?;
-    Ok(response.groups.into_iter().next().filter(|found| found.error_code == 0))
+    let mut backoff = Backoff::for_elections(cluster);
+    loop {
+        let response: ShareGroupDescribeResponse = cluster.ask_at(address, &request).await?;
+        let found = response.groups.into_iter().next();
+        let code = found.as_ref().map(|found| found.error_code);
+        if code != Some(ErrorCode::CoordinatorLoadInProgress.code()) || !backoff.wait().await {
+            return Ok(is_of_type(group, code)?.then_some(found).flatten());
+        }
+    }
+}
+
+/// Whether the error code of a response that describes one type of group shows that type. Only a
+/// definite answer shows that the group is of another type, or does not exist.
+pub(super) fn is_of_type(group: &str, code: Option<i16>) -> Result<bool, String> {
+    let code = code.ok_or("the broker returned no result for the group")?;
+    match ErrorCode::from_code(code) {
+        ErrorCode::None => Ok(true),
+        ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => Ok(false),
+        _ => Err(refused(group, code, None)),
+    }
 }
 
 /// Where a share group is in each partition that it knows.
@@ -57,6 +76,10 @@ pub(super) async fn offsets(
     }
     let mut offsets = BTreeMap::new();
     for topic in found.topics {
+        if let Some(failed) = topic.partitions.iter().find(|one| one.error_code != 0) {
+            let what = format!("{group}: {}-{}", topic.topic_name, failed.partition_index);
+            return Err(refused(&what, failed.error_code, failed.error_message.as_deref()));
+        }
         for partition in topic.partitions.iter().filter(|one| one.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
             let counts = [partition.in_flight, partition.delivered, partition.rejected];
@@ -76,20 +99,18 @@ fn not_changed(group: &str, error_code: i16, message: Option<&str>) -> String {
     refused(group, error_code, message)
 }
 
-/// Lets a share group begin at these offsets.
+/// Sets start offsets. Returns the error code of each partition.
 pub(super) async fn begin_at(
     cluster: &mut Cluster,
     group: &str,
-    by_topic: BTreeMap<String, Vec<(i32, i64)>>,
-) -> Result<(), String> {
-    let partition = |(partition_index, start_offset)| AlterShareOffsetsPartition {
-        partition_index,
-        start_offset,
-    };
-    let topic = |(topic_name, partitions): (String, Vec<(i32, i64)>)| AlterShareOffsetsTopic {
-        topic_name,
-        partitions: partitions.into_iter().map(partition).collect(),
-    };
+    offsets: &Offsets,
+) -> Result<BTreeMap<Partition, i16>, String> {
+    let mut by_topic: BTreeMap<String, Vec<AlterShareOffsetsPartition>> = BTreeMap::new();
+    for ((topic, partition_index), start_offset) in offsets.clone() {
+        let partition = AlterShareOffsetsPartition { partition_index, start_offset };
+        by_topic.entry(topic).or_default().push(partition);
+    }
+    let topic = |(topic_name, partitions)| AlterShareOffsetsTopic { topic_name, partitions };
     let topics = by_topic.into_iter().map(topic).collect();
     let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics };
     let address = cluster.coordinator_of(group).await?;
@@ -97,11 +118,12 @@ pub(super) async fn begin_at(
     if response.error_code != 0 {
         return Err(not_changed(group, response.error_code, response.error_message.as_deref()));
     }
-    let mut all = response.responses.iter().flat_map(|topic| &topic.partitions);
-    match all.find(|partition| partition.error_code != 0) {
-        None => Ok(()),
-        Some(one) => Err(refused(group, one.error_code, one.error_message.as_deref())),
+    let mut codes = BTreeMap::new();
+    for topic in &response.responses {
+        let key = |index| (topic.topic_name.clone(), index);
+        codes.extend(topic.partitions.iter().map(|one| (key(one.partition_index), one.error_code)));
     }
+    Ok(codes)
 }
 
 /// Lets a share group forget topics; returns what became of each.

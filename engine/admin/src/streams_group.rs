@@ -1,5 +1,6 @@
 //! What `weir group` shows of streams groups (KIP-1071): tasks, and the partitions that they read.
 
+use super::share_group::is_of_type;
 use client::Cluster;
 use std::collections::BTreeMap;
 use wire::ApiKey;
@@ -20,7 +21,8 @@ pub(super) async fn described(
     let group_ids = vec![group.to_owned()];
     let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
     let response: StreamsGroupDescribeResponse = cluster.ask_at(address, &request).await?;
-    Ok(response.groups.into_iter().next().filter(|found| found.error_code == 0))
+    let found = response.groups.into_iter().next();
+    Ok(is_of_type(group, found.as_ref().map(|found| found.error_code))?.then_some(found).flatten())
 }
 
 /// Tasks as Kafka Streams names them, 0_3, with what a member does but process them.

@@ -1,8 +1,9 @@
 //! `weir topic`.
 
-use super::failures::{all_fine, refused};
+use super::failures::{all_fine, refused, unchanged_if_any};
 use super::flags::{DryRun, pair};
-use super::offsets::{EARLIEST, LATEST, Partition, list_reachable};
+use super::offsets::{EARLIEST, LATEST, Lookups, Missing, Partition, Query};
+use super::sizes;
 use super::topic_changes::{self, Outcome};
 use super::units;
 use super::view::{Format, View, print_json, print_line};
@@ -11,13 +12,11 @@ use client::Cluster;
 use model::ErrorCode;
 use runtime::timer;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::time::Duration;
 use wire::messages::{
     CreatableTopic, CreatableTopicConfig, CreatePartitionsRequest, CreatePartitionsTopic,
     CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, MetadataTopic,
+    DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, MetadataTopic,
 };
 
 const TIMEOUT_MS: i32 = 30_000;
@@ -133,7 +132,16 @@ async fn list_topics(cluster: &mut Cluster, internal: bool, format: Format) -> R
     let mut metadata = cluster.metadata(None).await?;
     metadata.topics.sort_by(|a, b| a.name.cmp(&b.name));
     let mut view = View::new(&["TOPIC", "PARTITIONS", "REPLICAS", "INTERNAL"]);
+    let mut failures = Vec::new();
     for topic in metadata.topics.iter().filter(|topic| internal || !topic.is_internal) {
+        if topic.error_code != 0 {
+            failures.push(refused(
+                topic.name.as_deref().unwrap_or("a topic"),
+                topic.error_code,
+                None,
+            ));
+            continue;
+        }
         let replicas = topic.partitions.iter().map(|p| p.replica_nodes.len()).min().unwrap_or(0);
         view.row(vec![
             json!(topic.name),
@@ -143,7 +151,7 @@ async fn list_topics(cluster: &mut Cluster, internal: bool, format: Format) -> R
         ]);
     }
     view.show(format);
-    Ok(())
+    all_fine(failures)
 }
 
 const PARTITION_COLUMNS: [&str; 9] =
@@ -166,12 +174,15 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
         .iter()
         .flat_map(|t| t.partitions.iter().map(move |p| (name(t), p.partition_index)))
         .collect();
-    let mut down = BTreeMap::new();
-    let starts = list_reachable(cluster, &partitions, EARLIEST, false, &mut down).await?;
-    let ends = list_reachable(cluster, &partitions, LATEST, false, &mut down).await?;
-    let stable = list_reachable(cluster, &partitions, LATEST, true, &mut down).await?;
-    failures.extend(down.into_values());
-    let sizes = sizes(cluster).await;
+    let mut lookups = Lookups::default();
+    let starts = lookups.list(cluster, &partitions, EARLIEST).await?;
+    let ends = lookups.list(cluster, &partitions, LATEST).await?;
+    let last_stable = Query { timestamp: LATEST, read_committed: true };
+    let stable = lookups.list(cluster, &partitions, last_stable).await?;
+    // The column LEADER describes those.
+    lookups.missing.retain(|_, why| *why != Missing::NoLeader);
+    let (sizes, of_sizes) = sizes::by_broker(cluster).await;
+    failures.extend(lookups.failures().into_iter().chain(of_sizes));
     let mut shown = Vec::new();
     for topic in &mut topics {
         let name = name(topic);
@@ -188,10 +199,11 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
                 json!(starts.get(&key)),
                 json!(ends.get(&key)),
                 json!(stable.get(&key)),
-                json!(sizes.get(&key)),
+                json!(sizes::largest(&sizes, &key)),
             ]);
         }
-        let settings = super::config::own_settings(cluster, &name).await.unwrap_or_default();
+        let settings = super::config::own_settings(cluster, &name).await;
+        let settings = settings.map_err(|why| failures.push(why)).ok().flatten();
         match format {
             Format::Json => shown.push(json!({
                 "topic": name,
@@ -201,7 +213,8 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
                 "partitions": view.json(),
             })),
             Format::Table => {
-                let set: Vec<String> = settings.iter().map(|(n, v)| format!("{n}={v}")).collect();
+                let set: Vec<String> =
+                    settings.iter().flatten().map(|(n, v)| format!("{n}={v}")).collect();
                 let internal = if topic.is_internal { "  internal" } else { "" };
                 print_line(&format!("{name}  id {}{internal}  {}", topic.topic_id, set.join(" ")));
                 view.show(Format::Table);
@@ -213,37 +226,6 @@ async fn describe(cluster: &mut Cluster, names: Vec<String>, format: Format) -> 
         print_json(&Value::Array(shown));
     }
     all_fine(failures)
-}
-
-/// What each partition takes on its leader's disk, where that is told.
-/// What partitions take on the disk of the broker that has most of each.
-async fn sizes(cluster: &mut Cluster) -> BTreeMap<Partition, i64> {
-    let mut sizes: BTreeMap<Partition, i64> = BTreeMap::new();
-    for (partition, size) in sizes_by_broker(cluster).await.into_values().flatten() {
-        let most = sizes.entry(partition).or_default();
-        *most = size.max(*most);
-    }
-    sizes
-}
-
-/// What the partitions of each broker take on its disks, in bytes; brokers that do not answer are left out.
-pub(super) async fn sizes_by_broker(
-    cluster: &mut Cluster,
-) -> BTreeMap<i32, BTreeMap<Partition, i64>> {
-    let mut found = BTreeMap::new();
-    for node in cluster.nodes().to_vec() {
-        let request = DescribeLogDirsRequest::default();
-        let Ok(told) = cluster.ask_at(&node.address, &request).await else { continue };
-        let DescribeLogDirsResponse { results, .. } = told;
-        let sizes: &mut BTreeMap<Partition, i64> = found.entry(node.id).or_default();
-        for topic in results.into_iter().flat_map(|dir| dir.topics) {
-            for partition in topic.partitions.iter().filter(|one| !one.is_future_key) {
-                let key = (topic.name.clone(), partition.partition_index);
-                *sizes.entry(key).or_default() += partition.partition_size;
-            }
-        }
-    }
-    found
 }
 
 async fn create(
@@ -284,6 +266,16 @@ async fn until_known(cluster: &mut Cluster, name: &str) -> Result<(), String> {
 }
 
 async fn delete(cluster: &mut Cluster, topics: Vec<String>, if_exists: bool) -> Result<(), String> {
+    if topics.len() > 1 {
+        // A deletion cannot be undone, so one wrong name must prevent all of them.
+        let metadata = cluster.metadata(Some(topics.clone())).await?;
+        let failure = |topic: &MetadataTopic| match ErrorCode::from_code(topic.error_code) {
+            ErrorCode::None | ErrorCode::LeaderNotAvailable => None,
+            ErrorCode::UnknownTopicOrPartition if if_exists => None,
+            _ => Some(refused(topic.name.as_deref().unwrap_or("a topic"), topic.error_code, None)),
+        };
+        unchanged_if_any(metadata.topics.iter().filter_map(failure).collect())?;
+    }
     let state = |name: &String| DeleteTopicState { name: Some(name.clone()), ..Default::default() };
     let request = DeleteTopicsRequest {
         topics: topics.iter().map(state).collect(),

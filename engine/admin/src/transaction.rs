@@ -1,7 +1,7 @@
 //! `weir transaction`.
 
 use super::failures::{all_fine, refused};
-use super::offsets::leaders_of;
+use super::offsets::{leaders_of, offline_coordinators};
 use super::view::{Format, View, print_line};
 use clap::Subcommand;
 use client::Cluster;
@@ -119,7 +119,7 @@ async fn list(
         }
     }
     view.show(format);
-    Ok(())
+    offline_coordinators(cluster, "__transaction_state").await?.map_or(Ok(()), Err)
 }
 
 async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Result<(), String> {
@@ -167,15 +167,25 @@ async fn describe(cluster: &mut Cluster, ids: Vec<String>, format: Format) -> Re
     all_fine(failures)
 }
 
-/// Each partition of a topic with its leader's address, and its producers.
+/// Each partition of a topic, or `only` one, with its leader's address and its producers.
 async fn producers_of(
     cluster: &mut Cluster,
     topic: &str,
+    only: Option<i32>,
 ) -> Result<Vec<(i32, String, Vec<ProducerState>)>, String> {
     let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
-    let mut found = Vec::new();
-    for ((name, index), leader) in leaders_of(&metadata) {
-        let address = cluster.address_of(leader).ok_or("the partition leader is unknown")?;
+    let described = metadata.topics.first().ok_or("the broker returned no result for the topic")?;
+    if described.error_code != 0 {
+        return Err(refused(topic, described.error_code, None));
+    }
+    let (leaders, name, mut found) = (leaders_of(&metadata), topic.to_owned(), Vec::new());
+    let mut indexes: Vec<i32> =
+        described.partitions.iter().map(|one| one.partition_index).collect();
+    indexes.sort_unstable();
+    for index in indexes.into_iter().filter(|index| only.is_none_or(|only| only == *index)) {
+        let address = leaders.get(&(name.clone(), index)).and_then(|id| cluster.address_of(*id));
+        let address = address
+            .ok_or_else(|| format!("{name}-{index}: the partition leader is unavailable"))?;
         let asked = DescribeProducersTopic { name: name.clone(), partition_indexes: vec![index] };
         let request = DescribeProducersRequest { topics: vec![asked] };
         let response: DescribeProducersResponse = cluster.ask_at(&address, &request).await?;
@@ -185,9 +195,6 @@ async fn producers_of(
             }
             found.push((index, address.clone(), partition.active_producers));
         }
-    }
-    if found.is_empty() {
-        return Err(format!("{topic}: the topic does not exist"));
     }
     Ok(found)
 }
@@ -206,7 +213,7 @@ async fn producers(
         "IDLE-MS",
         "OPEN-SINCE-OFFSET",
     ]);
-    for (index, _, producers) in producers_of(cluster, topic).await? {
+    for (index, _, producers) in producers_of(cluster, topic, None).await? {
         for found in producers.iter().filter(|p| !open || p.current_txn_start_offset.is_some()) {
             view.row(vec![
                 json!(index),
@@ -262,7 +269,7 @@ async fn abort_hanging(
     start_offset: i64,
 ) -> Result<(), String> {
     let place = format!("{topic}-{partition}");
-    let found = producers_of(cluster, &topic).await?;
+    let found = producers_of(cluster, &topic, Some(partition)).await?;
     let (_, address, producers) = found
         .into_iter()
         .find(|(index, ..)| *index == partition)

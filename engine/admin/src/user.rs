@@ -72,9 +72,10 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             let password = password_of(&password_file)?;
             let hashes = mechanism.map_or(Hash::ALL.to_vec(), |one| vec![one.hash()]);
             // A request may change a user once.
-            for hash in hashes {
-                let upsertion = salted(&name, &password, hash, iterations);
-                alter(cluster, Vec::new(), vec![upsertion]).await?;
+            for (done, hash) in hashes.iter().enumerate() {
+                let upsertion = salted(&name, &password, *hash, iterations);
+                let altered = alter(cluster, Vec::new(), vec![upsertion]).await;
+                altered.map_err(|why| after_partial(why, &hashes[..done]))?;
             }
             print_line(&format!("{name}: SCRAM credentials set"));
             Ok(())
@@ -85,13 +86,24 @@ pub(crate) async fn run(cluster: &mut Cluster, verb: Verb, format: Format) -> Re
             if mechanisms.is_empty() {
                 return Err(format!("{name}: the user does not exist"));
             }
-            for hash in mechanisms {
+            for (done, hash) in mechanisms.iter().enumerate() {
                 let deletion = ScramDeletion { name: name.clone(), mechanism: hash.number() };
-                alter(cluster, vec![deletion], Vec::new()).await?;
+                let altered = alter(cluster, vec![deletion], Vec::new()).await;
+                altered.map_err(|why| after_partial(why, &mechanisms[..done]))?;
             }
             print_line(&format!("{name}: deleted"));
             Ok(())
         }
+    }
+}
+
+/// A request changes one credential of a user, and the previous one cannot be read or restored.
+fn after_partial(why: String, changed: &[Hash]) -> String {
+    match changed.first() {
+        Some(hash) => {
+            format!("{why}; only {} was changed, so run the command again", hash.mechanism())
+        }
+        None => why,
     }
 }
 
@@ -103,6 +115,9 @@ async fn known(cluster: &mut Cluster) -> Result<Vec<(String, Hash, i32)>, String
     }
     let mut found = Vec::new();
     for user in told.results {
+        if user.error_code != 0 {
+            return Err(refused(&user.user, user.error_code, user.error_message.as_deref()));
+        }
         let infos = user.credential_infos.iter();
         let infos = infos.filter_map(|info| Some((Hash::of(info.mechanism)?, info.iterations)));
         found.extend(infos.map(|(hash, iterations)| (user.user.clone(), hash, iterations)));

@@ -101,7 +101,7 @@ impl Acl {
     /// Validates a new ACL, which is given in the numbers of the protocol.
     ///
     /// # Errors
-    /// A field is invalid, or the ACL could never match a client.
+    /// A field is invalid, or the ACL denies access but could never match a client.
     pub fn new(
         resource: (i8, i8, &str),
         principal: &str,
@@ -110,10 +110,8 @@ impl Acl {
         permission: i8,
     ) -> Result<Self, String> {
         let acl = Self::stored(resource, principal, host, operation, permission)?;
-        if principal.strip_prefix("User:").is_none_or(str::is_empty) {
-            return Err(format!("the principal {principal:?} matches no client; write User:NAME"));
-        }
-        check_host(host).map(|()| acl)
+        // An ALLOW that matches nobody is harmless, and earlier releases stored it.
+        if acl.allows { Ok(acl) } else { check_can_match(principal, host).map(|()| acl) }
     }
 
     /// Reads an existing ACL. Kafka and earlier releases stored any principal and any host.
@@ -165,11 +163,14 @@ impl Acl {
     }
 }
 
-/// Checks the host of a new ACL.
+/// Checks the principal and the host of an ACL.
 ///
 /// # Errors
-/// The host could never match a client.
-pub fn check_host(host: &str) -> Result<(), String> {
+/// One of them could never match a client.
+pub fn check_can_match(principal: &str, host: &str) -> Result<(), String> {
+    if principal.strip_prefix("User:").is_none_or(str::is_empty) {
+        return Err(format!("the principal {principal:?} matches no client; write User:NAME"));
+    }
     if host == ANY || HostRange::parse(host).is_some() {
         return Ok(());
     }
@@ -253,7 +254,7 @@ mod tests {
             ((1, LITERAL, "t"), "User:a", 3, ALLOW),
             ((2, MATCH, "t"), "User:a", 3, ALLOW),
             ((2, LITERAL, ""), "User:a", 3, ALLOW),
-            ((2, LITERAL, "t"), "a", 3, ALLOW),
+            ((2, LITERAL, "t"), "a", 3, DENY),
             ((2, LITERAL, "t"), "user:a", 3, DENY),
             ((2, LITERAL, "t"), "User:", 3, DENY),
             ((2, LITERAL, "t"), "User:a", ANY_NUMBER, ALLOW),
@@ -263,6 +264,7 @@ mod tests {
             assert!(Acl::new(resource, principal, "*", operation, permission).is_err());
         }
         assert!(Acl::new((2, LITERAL, "t"), "User:a", "localhost", 3, DENY).is_err());
+        assert!(Acl::new((2, LITERAL, "t"), "a", "localhost", 3, ALLOW).is_ok());
         assert!(Acl::stored((2, LITERAL, "t"), "a", "localhost", 3, DENY).is_ok());
     }
 

@@ -83,12 +83,11 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
     let planned: BTreeSet<_> = plan.iter().map(|new| (&new.topic, new.partition)).collect();
     moves.retain(|one| !planned.contains(&(&one.topic, one.partition)));
     moves.extend(plan);
+    let mut elected = Ok(());
     if !moves.is_empty() {
         reassign::execute(cluster, &moves, None, asked.throttle).await?;
         reassign::until_done(cluster, &moves).await?;
-        if let Err(why) = elections::elect(cluster, Vec::new(), false).await {
-            tell(&format!("the preferred leader election failed for some partitions: {why}"));
-        }
+        elected = elections::elect(cluster, Vec::new(), false).await;
     }
     if asked.throttle.is_some() {
         let left = throttle::of_plans(cluster).await?;
@@ -117,5 +116,7 @@ pub(super) async fn run(cluster: &mut Cluster, asked: Balance) -> Result<(), Str
              you decommission it"
         ));
     }
-    Ok(())
+    elected.map_err(|why| {
+        format!("the replicas have moved, but run `weir cluster elect-leaders` again: {why}")
+    })
 }

@@ -20,7 +20,10 @@ async fn known(
 ) -> Result<(DescribedQuorumPartition, Vec<QuorumNode>), String> {
     let request = DescribeQuorumRequest::of_metadata();
     let told: DescribeQuorumResponse = cluster.ask_through(&request).await?;
-    let quorum = told.metadata().cloned().unwrap_or_default();
+    if told.error_code != 0 {
+        return Err(refused("the controllers", told.error_code, None));
+    }
+    let quorum = told.metadata().cloned().ok_or("the controllers returned no result")?;
     match quorum.error_code {
         0 => Ok((quorum, told.nodes)),
         error => Err(refused("the controllers", error, quorum.error_message.as_deref())),

@@ -136,7 +136,12 @@ impl Move {
                 refused(&format!("{}-{}", topic.name, one.partition_index), one.error_code, None)
             })
         });
-        all_fine(failures.collect())?;
+        let mut failures: Vec<String> = failures.collect();
+        if (1..chosen.len()).contains(&failures.len()) {
+            let accepted = chosen.len() - failures.len();
+            failures.push(format!("the other {accepted} partitions are moving to {path}"));
+        }
+        all_fine(failures)?;
         if self.wait {
             self.until_there(cluster, &address, &chosen).await?;
             if let (Some(from), None) =

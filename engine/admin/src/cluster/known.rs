@@ -4,7 +4,9 @@ use crate::config;
 use crate::failures;
 use crate::failures::refused;
 use crate::offsets::Partition;
+use crate::view::warn;
 use client::Cluster;
+use model::ErrorCode;
 use model::text::printable;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -67,7 +69,11 @@ pub(super) async fn in_sync_min<'p>(
 ) -> Result<BTreeMap<String, usize>, String> {
     let topics = partitions.map(|(topic, _)| topic.clone()).collect();
     let told = config::of_topics(cluster, topics, "min.insync.replicas").await?;
-    Ok(told.into_iter().map(|(topic, min)| (topic, min.parse().unwrap_or(1))).collect())
+    let parse = |(topic, min): (String, String)| match min.parse() {
+        Ok(min) => Ok((topic, min)),
+        Err(_) => Err(format!("{topic}: the broker reports min.insync.replicas={min:?}")),
+    };
+    told.into_iter().map(parse).collect()
 }
 
 /// How many are to be in sync for `acks=all`: nobody needs more than there are.
@@ -79,16 +85,33 @@ pub(super) fn needed(
     min.get(&id.0).copied().unwrap_or(1).min(one.replica_nodes.len())
 }
 
-/// What the active controller says of all of them, if the cluster has controllers of its own.
-pub(super) async fn quorum(
+/// The active controller's description of the quorum, or the error that came in its place. There is
+/// neither if the cluster has no controllers of its own.
+pub(super) async fn describe_quorum(
     cluster: &mut Cluster,
-) -> Result<Option<DescribedQuorumPartition>, String> {
+) -> Result<Option<Result<DescribedQuorumPartition, ErrorCode>>, String> {
     if !cluster.speaks(ApiKey::DescribeQuorum).await? {
         return Ok(None);
     }
-    let request = DescribeQuorumRequest::of_metadata();
-    let told: DescribeQuorumResponse = cluster.ask_through(&request).await?;
-    Ok(told.metadata().filter(|partition| partition.error_code == 0).cloned())
+    let response: DescribeQuorumResponse =
+        cluster.ask_through(&DescribeQuorumRequest::of_metadata()).await?;
+    let quorum = response.metadata().filter(|_| response.error_code == 0);
+    let error = ErrorCode::from_code(quorum.map_or(response.error_code, |one| one.error_code));
+    Ok(Some(quorum.filter(|one| one.error_code == 0).cloned().ok_or(error)))
+}
+
+/// As `describe_quorum`, for a command that can do without the permission to describe it.
+pub(super) async fn quorum(
+    cluster: &mut Cluster,
+) -> Result<Option<DescribedQuorumPartition>, String> {
+    let failure = |error: ErrorCode| refused("cannot describe the quorum", error.code(), None);
+    match describe_quorum(cluster).await?.transpose() {
+        Err(error @ ErrorCode::ClusterAuthorizationFailed) => {
+            warn(&failure(error));
+            Ok(None)
+        }
+        other => other.map_err(failure),
+    }
 }
 
 /// The time of the active controller, which has all of its own log; negative: it does not say.

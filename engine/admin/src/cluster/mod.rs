@@ -16,9 +16,9 @@ mod spread;
 mod throttle;
 
 use self::known::{all_partitions, in_sync_min, lacks, needed, quorum, registered};
-use super::failures::refused;
+use super::failures::{all_fine, refused};
 use super::offsets::Partition;
-use super::topic::sizes_by_broker;
+use super::sizes;
 use super::view::{Format, View, print_line};
 use clap::{Args, Subcommand};
 use client::Cluster;
@@ -209,7 +209,7 @@ async fn describe(cluster: &mut Cluster, format: Format) -> Result<(), String> {
 async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
     let (_, brokers) = registered(cluster).await?;
     let all = all_partitions(cluster, Vec::new()).await?;
-    let sizes = sizes_by_broker(cluster).await;
+    let (sizes, failures) = sizes::by_broker(cluster).await;
     let columns =
         ["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "OUT-OF-SYNC", "BYTES"];
     let mut view = View::new(&columns)
@@ -234,7 +234,7 @@ async fn brokers(cluster: &mut Cluster, format: Format) -> Result<(), String> {
         ]);
     }
     view.show(format);
-    Ok(())
+    all_fine(failures)
 }
 
 async fn partitions(

@@ -8,7 +8,7 @@ use super::spread::{Brokers, Placed, spread};
 use super::throttle;
 use crate::failures::{all_fine, refused};
 use crate::offsets::Partition;
-use crate::topic::sizes_by_broker;
+use crate::sizes::{self, Sizes};
 use crate::units;
 use crate::view::{Format, View, print_json_text, print_line};
 use clap::{Args, Subcommand};
@@ -204,22 +204,26 @@ pub(super) async fn work_out(
         ));
     }
     let wanted = spread(&placed, &brokers, copies);
-    let sizes = sizes_by_broker(cluster).await;
-    let (mut moved, mut new, mut bytes) = (Vec::new(), 0, 0);
+    let (sizes, failures) = sizes::by_broker(cluster).await;
+    all_fine(failures)?;
+    let (mut moved, mut new, mut bytes) = (Vec::new(), 0, Some(0));
     for (before, after) in placed.iter().zip(wanted) {
         let added = after.replicas.iter().filter(|id| !before.replicas.contains(id)).count();
         let key = (before.topic.clone(), before.partition);
-        let size = sizes.values().filter_map(|sizes| sizes.get(&key)).max();
-        (new, bytes) = (new + added, bytes + added as i64 * size.copied().unwrap_or(0));
+        let size = if added > 0 { sizes::largest(&sizes, &key) } else { Some(0) };
+        (new, bytes) = (new + added, bytes.zip(size).map(|(sum, size)| sum + added as i64 * size));
         if after != *before {
             moved.push(after);
         }
     }
     tell(&format!(
-        "{} of {} partitions change; {new} replicas are added, about {} MB",
+        "{} of {} partitions change; {new} replicas are added, {}",
         moved.len(),
         placed.len(),
-        bytes / 1_000_000
+        bytes.map_or("of unknown size".to_owned(), |bytes| format!(
+            "about {} MB",
+            bytes / 1_000_000
+        ))
     ));
     Ok(moved)
 }
@@ -342,6 +346,9 @@ pub(super) async fn execute(
         alter(cluster, moves).await
     };
     let begun = begin.await;
+    if begun.is_err() {
+        cancel_started(cluster, plan, &moving).await;
+    }
     if begun.is_err()
         && rate.is_some()
         && let Err(why) = end_throttle(cluster, plan.iter().map(|one| &one.topic)).await
@@ -352,6 +359,27 @@ pub(super) async fn execute(
         ));
     }
     begun
+}
+
+/// Cancels the moves that a failed `execute` has started. Those that were `moving` before it stay.
+async fn cancel_started<T>(
+    cluster: &mut Cluster,
+    plan: &[Placed],
+    moving: &BTreeMap<Partition, T>,
+) {
+    let ids = plan.iter().map(|one| (one.topic.clone(), one.partition));
+    let cancelled = async {
+        let started = ongoing(cluster).await?;
+        let started = ids.filter(|id| started.contains_key(id) && !moving.contains_key(id));
+        alter(cluster, started.map(|id| (id, None))).await
+    };
+    match cancelled.await {
+        Ok(0) => {}
+        Ok(count) => tell(&format!("cancelled the {count} reassignments that had started")),
+        Err(why) => {
+            tell(&format!("some reassignments may have started; see `reassign verify`: {why}"))
+        }
+    }
 }
 
 fn without(replicas: &[i32], others: &[i32]) -> Vec<i32> {
@@ -436,7 +464,8 @@ async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result
             return Ok(());
         }
         if progress.is_due(clock::now()) {
-            let sizes = within(SIZES_WITHIN, sizes_by_broker(cluster)).await;
+            let sizes = within(SIZES_WITHIN, sizes::by_broker(cluster)).await;
+            let sizes = sizes.filter(|(_, failures)| failures.is_empty()).map(|(sizes, _)| sizes);
             let left_in = |sizes: &Sizes| {
                 let left = |id: &Partition| bytes_left(sizes, id, &all[id][1]);
                 moving.iter().map(left).sum::<Option<i64>>()
@@ -448,12 +477,9 @@ async fn until_arrived(cluster: &mut Cluster, plan: Option<&[Placed]>) -> Result
     }
 }
 
-/// The size of each replica, by broker.
-type Sizes = BTreeMap<i32, BTreeMap<Partition, i64>>;
-
 /// The bytes by which the new replicas are smaller than the largest one, if any size is known.
 fn bytes_left(sizes: &Sizes, id: &Partition, adding: &[i32]) -> Option<i64> {
-    let full = sizes.values().filter_map(|replicas| replicas.get(id)).max()?;
+    let full = sizes::largest(sizes, id)?;
     let copied = |broker: &i32| sizes.get(broker).and_then(|replicas| replicas.get(id)).copied();
     Some(adding.iter().map(|broker| full - copied(broker).unwrap_or(0)).sum())
 }

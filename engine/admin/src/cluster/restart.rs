@@ -1,6 +1,8 @@
 //! Whether a node may be restarted without anybody but itself being missed.
 
-use super::known::{all_partitions, in_sync_min, lacks, needed, now_ms, quorum, registered, tell};
+use super::known::{
+    all_partitions, describe_quorum, in_sync_min, lacks, needed, now_ms, registered, tell,
+};
 use super::reassign;
 use crate::offsets::Partition;
 use crate::view::{Format, View, print_line};
@@ -11,11 +13,7 @@ use runtime::timer;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use wire::ApiKey;
-use wire::messages::{
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribedQuorumPartition, MetadataPartition,
-    QuorumReplica,
-};
+use wire::messages::{DescribedQuorumPartition, MetadataPartition, QuorumReplica};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Who has had all of the controllers' log so lately is one to count on.
@@ -102,7 +100,7 @@ async fn look_at_controllers(
             break;
         }
         timer::sleep(pause).await;
-        if let Some(now) = quorum(cluster).await? {
+        if let Some(Ok(now)) = describe_quorum(cluster).await? {
             reasons = controllers_at_risk(node, first, &now);
         }
     }
@@ -157,28 +155,28 @@ pub(super) async fn check(
     let mut told = usize::MAX;
     loop {
         let (_, brokers) = registered(cluster).await?;
-        let controllers = quorum(cluster).await?;
+        let described = describe_quorum(cluster).await?.transpose();
+        let controllers = described.clone().ok().flatten();
         let voters =
             controllers.iter().flat_map(|all| all.current_voters.iter().chain(&all.observers));
         let is_known = brokers.iter().map(|broker| broker.broker_id);
-        let is_unseen = controllers.is_none() && cluster.speaks(ApiKey::DescribeQuorum).await?;
-        if !is_unseen && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node) {
+        if described.is_ok()
+            && !is_known.chain(voters.map(|one| one.replica_id)).any(|id| id == node)
+        {
             return Err(format!("node {node} does not exist"));
         }
-        let of_controllers = match &controllers {
-            Some(first) => look_at_controllers(cluster, node, first).await?,
-            None if is_unseen => {
-                let told: DescribeQuorumResponse =
-                    cluster.ask(&DescribeQuorumRequest::of_metadata()).await?;
-                if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-                    return Err(
-                        "describing the quorum requires the Describe permission on the cluster"
-                            .to_owned(),
-                    );
-                }
+        let of_controllers = match &described {
+            Ok(Some(first)) => look_at_controllers(cluster, node, first).await?,
+            Ok(None) => Vec::new(),
+            Err(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(
+                    "describing the quorum requires the Describe permission on the cluster"
+                        .to_owned(),
+                );
+            }
+            Err(_) => {
                 vec![("controllers".to_owned(), "no controller describes the quorum".to_owned())]
             }
-            None => Vec::new(),
         };
         let mut all = all_partitions(cluster, Vec::new()).await?;
         // A shadow is never in sync, and was never counted on. If no controller tells of them, all are waited for.

@@ -13,6 +13,8 @@ const CATCH_UP_FACTOR: f64 = 1.1;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
     pub(super) lag: Option<i64>,
+    /// The records that were deleted before the group read them.
+    pub(super) deleted: i64,
     pub(super) lag_seconds: Option<f64>,
     pub(super) rate_in: Option<f64>,
     pub(super) rate_out: Option<f64>,
@@ -57,6 +59,7 @@ impl Summary {
         let most_lag = group.partitions.iter().max_by_key(|(_, position)| position.lag);
         Self {
             lag: total(positions().map(|position| position.lag)),
+            deleted: positions().filter_map(|position| position.deleted).sum(),
             lag_seconds: positions().filter_map(|position| position.lag_seconds).reduce(f64::max),
             rate_in: total(logs().map(|log| log.rate)),
             rate_out: total(positions().map(|position| position.rate)),
@@ -89,7 +92,9 @@ impl Summary {
             Some(_) if self.skips_partitions() => Progress::Behind,
             Some(0) if self.unavailable > 0 => Progress::Unknown,
             Some(0) => Progress::Current,
-            Some(_) if is_recent && !self.is_abandoned() => Progress::KeepingUp,
+            Some(_) if is_recent && !self.is_abandoned() && self.deleted == 0 => {
+                Progress::KeepingUp
+            }
             Some(_) if self.rate_out == Some(0.0) => Progress::Stalled,
             Some(_) => Progress::Behind,
         }
@@ -120,6 +125,12 @@ impl Summary {
             _ => format!("is {} records behind", grouped(self.lag.unwrap_or(0))),
         };
         let mut details = Vec::new();
+        match self.deleted {
+            0 => {}
+            1 => details.push("1 record was deleted before it was read".to_owned()),
+            many => details
+                .push(format!("{} records were deleted before they were read", grouped(many))),
+        }
         details.extend(self.rate_in.map(|value| format!("{} in", rate(value))));
         details.extend(self.rate_out.map(|value| format!("{} out", rate(value))));
         details.extend(self.membership());
@@ -266,6 +277,13 @@ mod tests {
             Progress::Behind,
             &format!(
                 "does not read all its partitions: {rates}, 3 of 12 partitions have no consumer"
+            ),
+        );
+        check(
+            |s| (s.lag, s.deleted, s.lag_seconds) = (Some(990), 990, Some(0.0)),
+            Progress::Behind,
+            &format!(
+                "is 990 records behind: 990 records were deleted before they were read, {rates}"
             ),
         );
         check(|s| *s = Summary::default(), Progress::Unknown, "has no committed offsets");

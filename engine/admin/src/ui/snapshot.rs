@@ -98,6 +98,8 @@ pub(super) struct Position {
     /// The committed offset, or the start offset of a share group.
     pub(super) committed: Option<i64>,
     pub(super) lag: Option<i64>,
+    /// The part of the lag below the log start offset.
+    pub(super) deleted: Option<i64>,
     /// The age of the oldest unread record.
     pub(super) lag_seconds: Option<f64>,
     /// The growth of the committed offset per second.

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use wire::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsEntry, DescribeConfigsRequest,
-    DescribeConfigsResource, DescribeConfigsResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse, Message,
-    MetadataRequest, MetadataResponse,
+    DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    Message, MetadataRequest, MetadataResponse,
 };
 
 const RESOURCE_TOPIC: i8 = 2;
@@ -58,7 +58,17 @@ impl Probe<'_> {
         let partitions = async {
             let (fenced, min_isr) =
                 runtime::both(self.fenced(address), self.min_isr(address, &metadata)).await;
-            (fenced, cluster_state::partitions(&metadata, &min_isr))
+            let (min_isr, unknown) = match min_isr {
+                Ok(known) => (known, None),
+                Err(why) => {
+                    let check =
+                        cluster_state::unknown("cluster.partitions", "min.insync.replicas", &why);
+                    (BTreeMap::new(), Some(check))
+                }
+            };
+            let mut checks = cluster_state::partitions(&metadata, &min_isr);
+            checks.extend(unknown);
+            (fenced, checks)
         };
         let (brokers, (quorum, (fenced, partitions))) =
             runtime::both(brokers, runtime::both(quorum, partitions)).await;
@@ -197,23 +207,27 @@ impl Probe<'_> {
     }
 
     /// The `min.insync.replicas` of each topic with an under-replicated partition, where it is known.
-    async fn min_isr(&self, address: &str, metadata: &MetadataResponse) -> BTreeMap<String, usize> {
+    async fn min_isr(
+        &self,
+        address: &str,
+        metadata: &MetadataResponse,
+    ) -> Result<BTreeMap<String, usize>, String> {
         let topics = metadata.topics.iter();
         let affected =
             topics.filter(|topic| topic.partitions.iter().any(cluster_state::lacks_replicas));
         let names = affected.filter_map(|topic| topic.name.clone());
         let request = describe_configs(RESOURCE_TOPIC, names, Some("min.insync.replicas"));
         if request.resources.is_empty() {
-            return BTreeMap::new();
+            return Ok(BTreeMap::new());
         }
         let response =
             self.request::<_, DescribeConfigsResponse>(address, &request, self.finish_by);
-        let results = response.await.unwrap_or_default().results.into_iter();
-        results
-            .filter_map(|one| {
-                Some((one.resource_name, one.configs.first()?.value.as_ref()?.parse().ok()?))
-            })
-            .collect()
+        let value = |one: DescribeConfigsResult| {
+            let min = one.configs.first().and_then(|entry| entry.value.as_ref()?.parse().ok());
+            let min = min.ok_or_else(|| ErrorCode::from_code(one.error_code).name())?;
+            Ok((one.resource_name, min))
+        };
+        response.await?.results.into_iter().map(value).collect()
     }
 }
 

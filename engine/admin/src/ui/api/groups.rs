@@ -50,6 +50,7 @@ pub(super) fn row(
         "partition_count": summary.partitions,
         "unassigned_partitions": summary.unassigned,
         "lag": summary.lag,
+        "deleted_unread": summary.deleted,
         "lag_seconds": rounded(summary.lag_seconds),
         "lag_trend": trend(console, &Series::Group((*name).to_owned()), |point| json!(point.lag)),
         "records_in_per_second": rounded(summary.rate_in),
@@ -84,6 +85,7 @@ pub(super) fn describe(console: &Console, name: &str) -> Result<Value, Failure> 
             "committed_offset": offset(position.committed),
             "end_offset": offset(snapshot.partition(id).and_then(|log| log.end)),
             "lag": position.lag,
+            "deleted_unread": position.deleted,
             "lag_seconds": rounded(position.lag_seconds),
             "consumers": position.consumers,
         })

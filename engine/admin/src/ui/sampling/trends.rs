@@ -47,11 +47,14 @@ impl Trends {
                 });
                 let log = &snapshot.topics[&id.0].partitions[&id.1];
                 let (Some(committed), Some(end)) = (position.committed, log.end) else { continue };
-                // Deleted records cannot be consumed, so they are not lag.
-                let next = committed.max(log.start.unwrap_or(0));
-                let lag = *position.lag.get_or_insert((end - next).max(0));
-                position.lag_seconds =
-                    if lag == 0 { Some(0.0) } else { self.age(id, next, end, &seconds_ago) };
+                position.deleted = log.start.map(|start| (start - committed).max(0));
+                let lag = *position.lag.get_or_insert((end - committed).max(0));
+                // The age is that of the oldest record that can still be read.
+                let next = committed + position.deleted.unwrap_or(0);
+                position.lag_seconds = match lag == 0 || next >= end {
+                    true => Some(0.0),
+                    false => self.age(id, next, end, &seconds_ago),
+                };
             }
         }
     }
@@ -143,7 +146,7 @@ mod tests {
         assert_eq!(sample(trends, 10, [0, 150, 200]), [10.0, 10.0, 50.0, 5.0].map(Some));
         assert_eq!(sample(trends, 20, [0, 150, 400]), [15.0, 5.0, 250.0, 15.0].map(Some));
         // The group was reset to before the start of the log.
-        assert_eq!(sample(trends, 25, [40, 0, 400]), [Some(12.0), None, Some(360.0), None]);
+        assert_eq!(sample(trends, 25, [40, 0, 400]), [Some(12.0), None, Some(400.0), None]);
         (30..99).for_each(|second| _ = sample(trends, second, [40, 400, 400]));
         assert_eq!(sample(trends, 99, [40, 400, 400]), [Some(0.0); 4]);
         assert!(trends.earlier.len() <= 8);

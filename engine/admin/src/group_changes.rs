@@ -1,0 +1,327 @@
+//! The subcommands of `weir group` that change or delete offsets.
+//!
+//! Each looks up and checks everything before its first change. A reset that the coordinator accepts
+//! only in part is undone.
+
+use super::failures::{all_fine, refused, unchanged_if_any};
+use super::group_state::{committed, described, position};
+use super::offsets::{self, EARLIEST, LATEST, Offsets, Partition};
+use super::share_group;
+use super::view::{Format, View, print_line};
+use client::Cluster;
+use model::ErrorCode;
+use serde_json::json;
+use std::collections::BTreeMap;
+use wire::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, OffsetCommitPartition, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetCommitTopic, OffsetDeletePartition, OffsetDeleteRequest,
+    OffsetDeleteResponse, OffsetDeleteTopic, OffsetFetchPartitionResponse,
+};
+
+/// The error code that the coordinator returned for each partition.
+type Results = BTreeMap<Partition, i16>;
+type Commits = BTreeMap<Partition, OffsetFetchPartitionResponse>;
+
+fn name_of((topic, index): &Partition) -> String {
+    format!("{topic}-{index}")
+}
+
+async fn is_share_group(cluster: &mut Cluster, group: &str) -> Result<bool, String> {
+    let address = cluster.coordinator_of(group).await?;
+    Ok(share_group::described(cluster, &address, group).await?.is_some())
+}
+
+pub(super) async fn delete(cluster: &mut Cluster, groups: Vec<String>) -> Result<(), String> {
+    let mut failures = Vec::new();
+    for group in groups.iter().filter(|_| groups.len() > 1) {
+        match described(cluster, group).await {
+            Ok(shown) if shown.members.is_empty() => {}
+            Ok(_) => failures.push(refused(group, ErrorCode::NonEmptyGroup.code(), None)),
+            Err(why) => failures.push(why),
+        }
+    }
+    unchanged_if_any(failures)?;
+    for group in groups {
+        let address = cluster.coordinator_of(&group).await?;
+        let request = DeleteGroupsRequest { groups_names: vec![group.clone()] };
+        let response: DeleteGroupsResponse = cluster.ask_at(&address, &request).await?;
+        match response.results.first().ok_or("the broker returned no result")?.error_code {
+            0 => print_line(&format!("{group}: deleted")),
+            code => return Err(refused(&group, code, None)),
+        }
+    }
+    Ok(())
+}
+
+/// TOPIC or TOPIC:0,1 as partitions; without numbers all that the topic has.
+async fn partitions_named(
+    cluster: &mut Cluster,
+    named: &[String],
+) -> Result<Vec<Partition>, String> {
+    let mut partitions = Vec::new();
+    for text in named {
+        let (topic, indexes) = match text.split_once(':') {
+            Some((topic, indexes)) => (topic, Some(indexes)),
+            None => (text.as_str(), None),
+        };
+        let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
+        let found = metadata.topics.first().ok_or("the broker returned no result for the topic")?;
+        match ErrorCode::from_code(found.error_code) {
+            ErrorCode::None => {}
+            ErrorCode::UnknownTopicOrPartition => {
+                return Err(format!("topic {topic} does not exist"));
+            }
+            _ => return Err(refused(topic, found.error_code, None)),
+        }
+        let all: Vec<i32> = found.partitions.iter().map(|p| p.partition_index).collect();
+        let wanted = match indexes {
+            None => all.clone(),
+            Some(indexes) => indexes
+                .split(',')
+                .map(|index| index.parse().map_err(|_| format!("{text:?} is not TOPIC:0,1")))
+                .collect::<Result<_, _>>()?,
+        };
+        for index in wanted {
+            if !all.contains(&index) {
+                return Err(format!("topic {topic} has no partition {index}"));
+            }
+            partitions.push((topic.to_owned(), index));
+        }
+    }
+    partitions.sort();
+    partitions.dedup();
+    Ok(partitions)
+}
+
+pub(super) async fn delete_offsets(
+    cluster: &mut Cluster,
+    group: String,
+    topics: Vec<String>,
+) -> Result<(), String> {
+    let partitions = partitions_named(cluster, &topics).await?;
+    let mut topics: Vec<String> = partitions.iter().map(|(topic, _)| topic.clone()).collect();
+    topics.dedup();
+    let shown = described(cluster, &group).await?;
+    if shown.is_share {
+        let results = share_group::forget(cluster, &group, topics).await?;
+        let forgotten = results.iter().filter_map(|result| result.as_ref().ok());
+        forgotten.for_each(|topic| print_line(&format!("{topic}: offsets deleted")));
+        return all_fine(results.into_iter().filter_map(Result::err).collect());
+    }
+    let assignments = || shown.members.iter().filter_map(|member| member.assigned.as_ref());
+    let in_use = topics.iter().filter(|topic| assignments().any(|one| one.contains_key(*topic)));
+    let code = ErrorCode::GroupSubscribedToTopic.code();
+    unchanged_if_any(in_use.map(|topic| refused(topic, code, None)).collect())?;
+    let mut failures = Vec::new();
+    for (partition, code) in delete_commits(cluster, &group, &partitions).await? {
+        match code {
+            0 => print_line(&format!("{}: offsets deleted", name_of(&partition))),
+            _ => failures.push(refused(&name_of(&partition), code, None)),
+        }
+    }
+    all_fine(failures)
+}
+
+async fn delete_commits(
+    cluster: &mut Cluster,
+    group: &str,
+    partitions: &[Partition],
+) -> Result<Results, String> {
+    let mut by_topic: BTreeMap<String, Vec<OffsetDeletePartition>> = BTreeMap::new();
+    for (topic, partition_index) in partitions.iter().cloned() {
+        by_topic.entry(topic).or_default().push(OffsetDeletePartition { partition_index });
+    }
+    let topics =
+        by_topic.into_iter().map(|(name, partitions)| OffsetDeleteTopic { name, partitions });
+    let request = OffsetDeleteRequest { group_id: group.to_owned(), topics: topics.collect() };
+    let address = cluster.coordinator_of(group).await?;
+    let response: OffsetDeleteResponse = cluster.ask_at(&address, &request).await?;
+    if response.error_code != 0 {
+        return Err(refused(group, response.error_code, None));
+    }
+    let mut results = Results::new();
+    for topic in &response.topics {
+        let key = |index| (topic.name.clone(), index);
+        results
+            .extend(topic.partitions.iter().map(|one| (key(one.partition_index), one.error_code)));
+    }
+    Ok(results)
+}
+
+/// The target of a reset.
+#[derive(Clone, Copy)]
+pub(super) enum To {
+    Offset(i64),
+    Shifted(i64),
+    Time(i64),
+}
+
+/// The new offset of each partition, within its log.
+async fn targets(
+    cluster: &mut Cluster,
+    partitions: &[Partition],
+    before: &Offsets,
+    to: To,
+) -> Result<Offsets, String> {
+    let starts = offsets::list(cluster, partitions, EARLIEST).await?;
+    // The end comes before the time: a record that is appended between the two must not be skipped.
+    let ends = offsets::list(cluster, partitions, LATEST).await?;
+    let by_time = match to {
+        To::Time(time) => offsets::list(cluster, partitions, time).await?,
+        _ => Offsets::new(),
+    };
+    let target = |partition: &Partition| {
+        let (start, end) = (starts[partition], ends[partition]);
+        if !(0..=end).contains(&start) {
+            return Err(format!("{}: the log changed during the lookup", name_of(partition)));
+        }
+        let offset = match (to, before.get(partition)) {
+            (To::Offset(offset), _) => offset,
+            (To::Shifted(by), Some(current)) => current.saturating_add(by),
+            (To::Shifted(_), None) => {
+                return Err(format!("{}: the group has no offset to shift", name_of(partition)));
+            }
+            // The leader has answered that no record is that late.
+            (To::Time(_), _) if by_time[partition] < 0 => end,
+            (To::Time(_), _) => by_time[partition],
+        };
+        Ok((partition.clone(), offset.clamp(start, end)))
+    };
+    partitions.iter().map(target).collect()
+}
+
+pub(super) async fn reset(
+    cluster: &mut Cluster,
+    group: String,
+    topics: Vec<String>,
+    to: To,
+    execute: bool,
+    format: Format,
+) -> Result<(), String> {
+    let is_share = is_share_group(cluster, &group).await?;
+    let before = position(cluster, &group, is_share).await?.into_iter();
+    let before: Offsets = before.map(|(partition, offset)| (partition, offset.start)).collect();
+    let partitions = match topics.is_empty() {
+        true => before.keys().cloned().collect(),
+        false => partitions_named(cluster, &topics).await?,
+    };
+    if partitions.is_empty() {
+        return Err(format!("group {group} has no offsets; name topics with --topic"));
+    }
+    let after = targets(cluster, &partitions, &before, to).await;
+    let after = after.map_err(|why| format!("{why}; no offset was changed"))?;
+    match execute {
+        true if is_share => reset_share_group(cluster, &group, &before, &after).await?,
+        true => reset_commits(cluster, &group, &after).await?,
+        false => {}
+    }
+    let mut view = View::new(&["GROUP", "TOPIC", "PARTITION", "CURRENT-OFFSET", "NEW-OFFSET"]);
+    for (partition @ (topic, index), new) in &after {
+        let current = before.get(partition);
+        view.row(vec![json!(group), json!(topic), json!(index), json!(current), json!(new)]);
+    }
+    view.show(format);
+    if !execute && format == Format::Table {
+        print_line("nothing was changed; add --execute to reset the offsets");
+    }
+    Ok(())
+}
+
+/// The first failure among the results of these partitions, and the partitions that have changed.
+fn first_failure(
+    group: &str,
+    asked: &Offsets,
+    results: &Results,
+) -> Option<(String, Vec<Partition>)> {
+    let (changed, failed): (Vec<_>, Vec<_>) =
+        asked.keys().cloned().partition(|partition| results.get(partition) == Some(&0));
+    let failed = failed.first()?;
+    let why = match results.get(failed).copied().map(ErrorCode::from_code) {
+        None => format!("{}: the broker returned no result", name_of(failed)),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::RebalanceInProgress) => format!(
+            "group {group} has members; stop them first, or they would overwrite the new offsets"
+        ),
+        Some(error) => refused(&format!("{group}: {}", name_of(failed)), error.code(), None),
+    };
+    Some((why, changed))
+}
+
+/// The error of a reset that had changed some partitions, given the results of undoing that.
+fn after_undo(why: &str, changed: &[Partition], undone: Result<Results, String>) -> String {
+    let is_left = |one: &&Partition| !undone.as_ref().is_ok_and(|all| all.get(*one) == Some(&0));
+    let left: Vec<String> = changed.iter().filter(is_left).map(name_of).collect();
+    match left.is_empty() {
+        true => format!("{why}; no offset was changed"),
+        false => format!("{why}; the new offsets of {} could not be undone", left.join(", ")),
+    }
+}
+
+async fn reset_share_group(
+    cluster: &mut Cluster,
+    group: &str,
+    before: &Offsets,
+    after: &Offsets,
+) -> Result<(), String> {
+    let results = share_group::begin_at(cluster, group, after).await?;
+    let Some((why, changed)) = first_failure(group, after, &results) else { return Ok(()) };
+    let mut old = before.clone();
+    old.retain(|partition, _| changed.contains(partition));
+    let undone = match old.is_empty() {
+        true => Ok(Results::new()),
+        false => share_group::begin_at(cluster, group, &old).await,
+    };
+    Err(after_undo(&why, &changed, undone))
+}
+
+async fn reset_commits(cluster: &mut Cluster, group: &str, after: &Offsets) -> Result<(), String> {
+    let mut old = committed(cluster, group).await?;
+    let new = |(partition, offset): (&Partition, &i64)| {
+        let (committed_offset, metadata) = (Some(*offset), Some(String::new()));
+        let commit =
+            OffsetFetchPartitionResponse { committed_offset, metadata, ..Default::default() };
+        (partition.clone(), commit)
+    };
+    let results = commit(cluster, group, after.iter().map(new).collect()).await?;
+    let Some((why, changed)) = first_failure(group, after, &results) else { return Ok(()) };
+    let added: Vec<Partition> =
+        changed.iter().filter(|one| !old.contains_key(one)).cloned().collect();
+    old.retain(|partition, _| changed.contains(partition));
+    let undo = async {
+        let mut results = Results::new();
+        if !old.is_empty() {
+            results.extend(commit(cluster, group, old).await?);
+        }
+        if !added.is_empty() {
+            results.extend(delete_commits(cluster, group, &added).await.unwrap_or_default());
+        }
+        Ok(results)
+    };
+    Err(after_undo(&why, &changed, undo.await))
+}
+
+async fn commit(cluster: &mut Cluster, group: &str, commits: Commits) -> Result<Results, String> {
+    let mut by_topic: BTreeMap<String, Vec<OffsetCommitPartition>> = BTreeMap::new();
+    for ((topic, partition_index), one) in commits {
+        by_topic.entry(topic).or_default().push(OffsetCommitPartition {
+            partition_index,
+            committed_offset: one.committed_offset.unwrap_or(-1),
+            committed_leader_epoch: one.committed_leader_epoch,
+            committed_metadata: one.metadata,
+        });
+    }
+    let topic = |(name, partitions)| OffsetCommitTopic { name, partitions, ..Default::default() };
+    let request = OffsetCommitRequest {
+        group_id: group.to_owned(),
+        topics: by_topic.into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    let address = cluster.coordinator_of(group).await?;
+    let response: OffsetCommitResponse = cluster.ask_at(&address, &request).await?;
+    let mut results = Results::new();
+    for topic in &response.topics {
+        let key = |index| (topic.name.clone(), index);
+        results
+            .extend(topic.partitions.iter().map(|one| (key(one.partition_index), one.error_code)));
+    }
+    Ok(results)
+}
