@@ -169,7 +169,7 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
     }
     // A file does not narrow the combinations, because a run's scenario.toml sets every option.
     for name in ["acks", "key"].into_iter().filter(|name| !is_typed(name)) {
-        applicability::unused(base, name, "durability varies it; only a flag selects one value")?;
+        applicability::unused(base, name, "durability varies it; only a flag selects one value");
     }
     let all_acks = [("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All)];
     let all_keys = match is_typed("key") {

@@ -106,7 +106,7 @@ impl SearchArgs {
         if let Some((_, why)) = conflicts.iter().find(|(applies, _)| *applies) {
             return Err(Failure::usage(*why));
         }
-        applicability::unused(run, "rate", "search chooses the rates; set --from and --max")?;
+        applicability::unused(run, "rate", "search chooses the rates; set --from and --max");
         let [first, confirmation] =
             [false, true].map(|confirms| self.trial(self.from.min(self.max), confirms));
         first.check().and_then(|()| confirmation.check()).map_err(Failure::usage)?;

@@ -1,8 +1,8 @@
 //! The conditions under which each option of a run has an effect.
 //!
-//! A flag that no run of the command would apply is refused. The same option in a file only causes
-//! a note, because files are shared between commands and a run's `scenario.toml` lists every option.
-//! So does a flag without which the run still measures what was requested: scripts rely on those.
+//! An option that no run of the command would apply causes a warning, because scripts of earlier
+//! releases pass such flags and files are shared between commands. Only an objective that the run
+//! cannot measure is refused: the command would pass without having checked it.
 //! Options that contradict each other are refused from any source, by `Args::check`.
 
 use crate::exit::Failure;
@@ -43,8 +43,6 @@ enum Need {
     DurationInUse,
     NoRecordLimit,
     Consumers,
-    /// As `Consumers`, for an option that only configures each consumer.
-    ConsumersToConfigure,
     SeveralConsumers,
     LateGroups,
     ClassicGroup,
@@ -54,9 +52,9 @@ enum Need {
 }
 
 use Need::{
-    Agents, ClassicGroup, Consumers, ConsumersToConfigure, DurationInUse, Embedded, External,
-    Headers, LastingCluster, LateGroups, MeasuredObjectives, NoProfile, NoRecordLimit, NoReplay,
-    NoShareGroup, NumberedKeys, OpenLoop, Progress, Replay, SeveralConsumers,
+    Agents, ClassicGroup, Consumers, DurationInUse, Embedded, External, Headers, LastingCluster,
+    LateGroups, MeasuredObjectives, NoProfile, NoRecordLimit, NoReplay, NoShareGroup, NumberedKeys,
+    OpenLoop, Progress, Replay, SeveralConsumers,
 };
 use Scope::{Cluster, Command, Run, SingleRun};
 
@@ -115,26 +113,26 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("request-timeout-ms", Run, &[]),
     ("delivery-timeout-ms", Run, &[]),
     ("consumers", Run, &[]),
-    ("groups", Run, &[ConsumersToConfigure]),
+    ("groups", Run, &[Consumers]),
     ("scale-consumers", Run, &[SeveralConsumers, NoRecordLimit]),
     ("late-groups", Run, &[Consumers]),
     ("late-after", Run, &[LateGroups]),
-    ("auto-offset-reset", Run, &[ConsumersToConfigure, NoShareGroup]),
-    ("consumer-delay", Run, &[ConsumersToConfigure]),
-    ("consume-rate", Run, &[ConsumersToConfigure]),
+    ("auto-offset-reset", Run, &[Consumers, NoShareGroup]),
+    ("consumer-delay", Run, &[Consumers]),
+    ("consume-rate", Run, &[Consumers]),
     ("backlog", Run, &[Consumers]),
     ("cold-backlog", Run, &[Consumers]),
-    ("group-protocol", Run, &[ConsumersToConfigure]),
-    ("session-timeout-ms", Run, &[ConsumersToConfigure, ClassicGroup]),
-    ("heartbeat-interval-ms", Run, &[ConsumersToConfigure, ClassicGroup]),
-    ("max-poll-interval-ms", Run, &[ConsumersToConfigure, NoShareGroup]),
-    ("auto-commit-interval-ms", Run, &[ConsumersToConfigure, NoShareGroup]),
-    ("isolation-level", Run, &[ConsumersToConfigure]),
-    ("fetch-min-bytes", Run, &[ConsumersToConfigure]),
-    ("fetch-max-wait-ms", Run, &[ConsumersToConfigure]),
-    ("max-partition-fetch-bytes", Run, &[ConsumersToConfigure, NoShareGroup]),
+    ("group-protocol", Run, &[Consumers]),
+    ("session-timeout-ms", Run, &[Consumers, ClassicGroup]),
+    ("heartbeat-interval-ms", Run, &[Consumers, ClassicGroup]),
+    ("max-poll-interval-ms", Run, &[Consumers, NoShareGroup]),
+    ("auto-commit-interval-ms", Run, &[Consumers, NoShareGroup]),
+    ("isolation-level", Run, &[Consumers]),
+    ("fetch-min-bytes", Run, &[Consumers]),
+    ("fetch-max-wait-ms", Run, &[Consumers]),
+    ("max-partition-fetch-bytes", Run, &[Consumers, NoShareGroup]),
     ("lag-interval", Run, &[]),
-    ("verify", Run, &[ConsumersToConfigure]),
+    ("verify", Run, &[Consumers]),
     ("read-again", Run, &[Consumers]),
     ("without-timing", Run, &[]),
     ("broker-pid", Cluster, &[External]),
@@ -155,11 +153,6 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
 const QUANTITIES: [&str; 3] = ["rate", "record-size", "duration"];
 
 impl Need {
-    /// Whether a run that does not meet this condition still measures the load that was requested.
-    fn is_harmless(self) -> bool {
-        matches!(self, ConsumersToConfigure | DurationInUse | Headers | LastingCluster | Progress)
-    }
-
     /// The reason and a remedy, if a run does not meet this condition.
     fn unmet(self, run: &Args) -> Option<&'static str> {
         let is_external = run.bootstrap_server.is_some();
@@ -198,9 +191,7 @@ impl Need {
                 run.num_records.is_none(),
                 "a run with --num-records has no fixed length; use --duration",
             ),
-            Consumers | ConsumersToConfigure => {
-                (run.consumer_count() > 0, "the run has no consumers; raise --consumers")
-            }
+            Consumers => (run.consumer_count() > 0, "the run has no consumers; raise --consumers"),
             // The default number of consumers depends on the partitions of an existing topic.
             SeveralConsumers => (
                 run.consumer_count() > 1 || (run.consumers.is_none() && run.topic.is_some()),
@@ -258,16 +249,18 @@ fn note(name: &str, why: &str) {
     status!("loadgen: --{name} from a file cannot be applied, and the run continues: {why}");
 }
 
-/// Rejects an option that the command does not apply. A flag is refused, and a value from a file
-/// causes a note unless it is the default.
-pub(crate) fn unused(base: &Args, name: &str, why: &str) -> Result<(), Failure> {
+/// Warns of a flag that has no effect.
+pub(crate) fn ignored(name: &str, why: &str) {
+    status!("loadgen: --{name} has no effect, and the run continues: {why}");
+}
+
+/// Warns of an option that the command does not apply, unless a file gives it its default.
+pub(crate) fn unused(base: &Args, name: &str, why: &str) {
     if is_typed(name) {
-        return Err(refusal(name, why));
-    }
-    if is_given(name) && base.values().get(name) != flags::defaults().get(name) {
+        ignored(name, why);
+    } else if is_given(name) && base.values().get(name) != flags::defaults().get(name) {
         note(name, why);
     }
-    Ok(())
 }
 
 /// Checks the options of a command with a single run.
@@ -284,19 +277,21 @@ pub(crate) fn check_several(base: &Args, runs: &[Variant]) -> Result<(), Failure
             SingleRun => "only a single run supports it; omit the option",
         };
         if *scope == SingleRun {
-            unused(base, name, why)?;
+            unused(base, name, why);
         }
         // A run that is meant to be a dry run must never start.
         let is_dry = |run: &Variant| *name == "dry-run" && run.args.dry_run;
-        if runs.iter().any(|run| run.typed.contains(*name) || is_dry(run)) {
+        if runs.iter().any(is_dry) {
             return Err(refusal(name, why));
+        } else if runs.iter().any(|run| run.typed.contains(*name)) {
+            ignored(name, why);
         }
     }
     check_needs(base, runs)
 }
 
-/// Refuses a run that describes another cluster than the one that all runs share.
-pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
+/// Warns of a run that describes another cluster than the one that all runs share.
+pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) {
     let (shared, defaults) = (base.values(), flags::defaults());
     for run in runs {
         let values = run.args.values();
@@ -304,12 +299,10 @@ pub(crate) fn check_shared_cluster(base: &Args, runs: &[Variant]) -> Result<(), 
             let value = values.get(*name);
             let is_set = run.typed.contains(*name) || value != defaults.get(*name);
             if is_set && value != shared.get(*name) {
-                let why = "all loads share one cluster; move the option out of --load";
-                return Err(refusal(name, why));
+                ignored(name, "all loads share one cluster; move the option out of --load");
             }
         }
     }
-    Ok(())
 }
 
 fn first_unmet(needs: &[Need], run: &Args) -> Option<(Need, &'static str)> {
@@ -325,8 +318,7 @@ fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
             let is_set = selected.iter().any(|(_, values)| values.get(name) != defaults.get(name));
             let reasons = selected.iter().map(|(run, _)| first_unmet(needs, &run.args));
             let reasons: Vec<(Need, &str)> = reasons.collect::<Option<_>>()?;
-            let gravest = reasons.into_iter().min_by_key(|(need, _)| need.is_harmless());
-            gravest.filter(|_| is_set || (is_flag && QUANTITIES.contains(&name)))
+            reasons.first().copied().filter(|_| is_set || (is_flag && QUANTITIES.contains(&name)))
         };
         let mut flagged = vec![runs.iter().filter(|(run, _)| run.typed.contains(name)).collect()];
         if is_typed(name) {
@@ -336,16 +328,14 @@ fn check_needs(base: &Args, runs: &[Variant]) -> Result<(), Failure> {
                 |values: &Values| value.is_some_and(Value::is_array) || values.get(name) == value;
             let keeping: Vec<_> = runs.iter().filter(|(_, values)| keeps(values)).collect();
             if keeping.is_empty() {
-                return Err(refusal(name, "every run has its own value for it; omit the option"));
+                ignored(name, "every run has its own value for it; omit the option");
+                continue;
             }
             flagged.push(keeping);
         }
-        let unmet_flags = flagged.iter().filter_map(|selected| unmet(selected, true));
-        match unmet_flags.min_by_key(|(need, _)| need.is_harmless()) {
-            Some((need, why)) if need.is_harmless() => {
-                status!("loadgen: --{name} has no effect, and the run continues: {why}");
-            }
-            Some((_, why)) => return Err(refusal(name, why)),
+        match flagged.iter().find_map(|selected| unmet(selected, true)) {
+            Some((MeasuredObjectives, why)) => return Err(refusal(name, why)),
+            Some((_, why)) => ignored(name, why),
             None => {
                 if let Some((_, why)) = unmet(&runs.iter().collect::<Vec<_>>(), false) {
                     note(name, why);

@@ -8,6 +8,7 @@ use crate::run::monitor::UsageSpan;
 use crate::run::outages;
 use crate::run::validity::{bottleneck, doubts};
 use crate::run::verification::verify;
+use crate::verdict::error_codes;
 use crate::verdict::result::{
     Batches, FORMAT, FORMAT_VERSION, Lag, Latencies, LatencyFound, ProcessUsed, Resources,
     RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
@@ -178,6 +179,7 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
         failed_records: produced.failed,
         unsent_records: produced.unsent,
         errors,
+        error_codes: error_codes::count(&produced.errors, &consumed.total.errors),
         throttle: throttling(&produced, &consumed),
         resources: resources(&found, &produced, throughput.record_bytes),
         throughput,

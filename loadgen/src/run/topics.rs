@@ -1,6 +1,7 @@
 //! The topics of a run: found or made, and removed with its groups afterwards.
 
 use crate::exit::Failure;
+use crate::options::applicability;
 use crate::options::args::Args;
 use crate::options::given::is_typed;
 use crate::run::target::Target;
@@ -72,11 +73,8 @@ async fn as_asked(
         let found =
             replication_factor(connection, &view.name).await.map_err(Failure::unreachable)?;
         if found != wanted {
-            return Err(Failure::usage(format!(
-                "topic {} has replication factor {found}, not --replication-factor {wanted}; omit \
-                 the option or choose another topic",
-                view.name
-            )));
+            let why = format!("the topic {} exists with replication factor {found}", view.name);
+            applicability::ignored("replication-factor", &why);
         }
     }
     if args.topic_config.is_empty() {

@@ -1,5 +1,6 @@
 //! The result of a run, and the objectives that are checked against it.
 
 pub(crate) mod assertions;
+pub(crate) mod error_codes;
 pub(crate) mod outcome;
 pub(crate) mod result;

@@ -54,6 +54,9 @@ pub(crate) struct RunResult {
     pub(crate) verification: Verification,
     /// Error counts by kind. Errors that affect records are counted per record.
     pub(crate) errors: BTreeMap<String, u64>,
+    /// The same counts by codes that do not change between releases.
+    #[serde(default)]
+    pub(crate) error_codes: BTreeMap<String, u64>,
     pub(crate) failed_records: u64,
     /// Records scheduled during the measurement that the generator could not send.
     pub(crate) unsent_records: u64,

@@ -1,16 +1,20 @@
-//! Decides for each run option whether a plan applies or refuses it.
+//! Decides for each run option whether a plan applies it.
 
 use super::args::PlanArgs;
 use super::measured::Measured;
 use crate::load::Rate;
 use crate::load::schedule::Profile;
+use crate::options::applicability::ignored;
 use crate::options::args::Args;
 use crate::options::given::is_given;
 use crate::redaction;
 use clap::Args as _;
+use std::mem::{replace, take};
 
 /// Partitions of the measured topics, unless `--partitions` is set.
 const MEASURED_PARTITIONS: i32 = 12;
+/// The first rate of the ladder if `--rate` gives none.
+const FIRST_RATE: f64 = 10_000.0;
 /// Run options that need no measurement.
 const ALWAYS_APPLIED: [&str; 7] =
     ["scenario", "workload", "driver", "output", "tag", "dry-run", "quiet"];
@@ -42,26 +46,36 @@ impl StoredFlags {
 
 /// Checks the options of a plan that measures, and derives the plan's defaults from them.
 pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
-    let run = &args.run;
-    let steady = "plan measures steady loads of a fixed --duration";
-    let refused = [
-        ("--rate max", run.rate == Rate::Max, "--rate is the first rate that plan measures"),
-        ("--rate-profile", run.rate_profile != Profile::Constant, steady),
-        ("--replay", run.replay.is_some(), steady),
-        ("--num-records", run.num_records.is_some(), steady),
-        ("--fault", !run.fault.is_empty(), steady),
-        ("--backlog", run.backlog > 0.0, steady),
-        ("--cold-backlog", run.cold_backlog > 0.0, steady),
-        ("--late-groups", run.late_groups > 0, steady),
-        ("--scale-consumers", run.scale_consumers, steady),
-        ("--consumers 0", run.consumer_count() == 0, "plan measures end-to-end latency"),
-        ("--without-timing", run.without_timing, "plan measures end-to-end latency"),
-        ("--junit", run.junit.is_some(), "plan exceeds the objectives on purpose"),
-        ("--metrics-listen", run.metrics_listen.is_some(), "plan consists of many short runs"),
-        ("--full-screen", run.full_screen, "plan consists of many short runs"),
+    let run = &mut args.run;
+    if run.consumer_count() == 0 || run.without_timing {
+        let flag = if run.without_timing { "--without-timing" } else { "--consumers 0" };
+        return Err(format!(
+            "{flag} cannot be used with plan, because plan measures end-to-end latency; omit it"
+        ));
+    }
+    let (steady, short) =
+        ("plan measures steady loads of a fixed --duration", "plan consists of many short runs");
+    let dropped = [
+        ("rate", run.rate == Rate::Max, "plan needs a first rate, and starts at 10,000 records/s"),
+        (
+            "rate-profile",
+            replace(&mut run.rate_profile, Profile::Constant) != Profile::Constant,
+            steady,
+        ),
+        ("replay", run.replay.take().is_some(), steady),
+        ("num-records", run.num_records.take().is_some(), steady),
+        ("fault", !take(&mut run.fault).is_empty(), steady),
+        ("backlog", take(&mut run.backlog) > 0.0, steady),
+        ("cold-backlog", take(&mut run.cold_backlog) > 0.0, steady),
+        ("late-groups", take(&mut run.late_groups) > 0, steady),
+        ("scale-consumers", take(&mut run.scale_consumers), steady),
+        ("junit", run.junit.take().is_some(), "plan exceeds the objectives on purpose"),
+        ("metrics-listen", run.metrics_listen.take().is_some(), short),
+        ("full-screen", take(&mut run.full_screen), short),
     ];
-    if let Some((flag, _, reason)) = refused.into_iter().find(|(_, is_set, _)| *is_set) {
-        return Err(format!("{flag} cannot be used with plan, because {reason}; omit it"));
+    dropped.iter().filter(|(_, is_set, _)| *is_set).for_each(|(name, _, why)| ignored(name, why));
+    if run.rate == Rate::Max {
+        run.rate = Rate::Records(FIRST_RATE);
     }
     if run.replication_factor > 0 && !is_given("copies") {
         args.replicas = f64::from(run.replication_factor);
@@ -73,7 +87,7 @@ pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// Applies the what-if options to a stored plan. Refuses every other run option, unless the
+/// Applies the what-if options to a stored plan. Warns of every other run option, unless the
 /// measurement already used its value.
 pub(super) fn for_stored(
     args: &mut PlanArgs,
@@ -88,17 +102,13 @@ pub(super) fn for_stored(
             || options.get(name).is_some_and(|value| measured.options.get(name) == Some(value))
     };
     let names = command.get_arguments().filter_map(clap::Arg::get_long);
-    let refused: Vec<&str> = names.filter(|name| is_given(name) && !is_applied(name)).collect();
-    if !refused.is_empty() {
-        let remedy = match refused[..] {
-            ["rate"] => "set the planned rate with --target-rate",
-            ["brokers"] => "use --cluster-brokers to see what a cluster of that size carries",
+    for name in names.filter(|name| is_given(name) && !is_applied(name)) {
+        let remedy = match name {
+            "rate" => "set the planned rate with --target-rate",
+            "brokers" => "use --cluster-brokers to see what a cluster of that size carries",
             _ => "omit --from to measure again",
         };
-        return Err(format!(
-            "--{} cannot be applied to the stored measurements of --from; {remedy}",
-            refused.join(", --")
-        ));
+        ignored(name, &format!("--from uses stored measurements; {remedy}"));
     }
     let conflicts = |(run, own): &(&str, &str)| is_given(run) && stored.is_set_now(own);
     if let Some((run, own)) = WHAT_IF.into_iter().find(conflicts) {

@@ -5,6 +5,7 @@ use super::cpu::{CpuModel, Load};
 use super::format::{figure, quantity};
 use super::measured::{Measured, Observed, Shape, Step, Validation, best_step, mean};
 use super::runner::{self, Runner};
+use super::scaling::{self, Usl};
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::search::{self, TrialOutcome};
 use crate::load::sizes::Sizes;
@@ -68,13 +69,13 @@ fn single_partition(run: &mut Args) {
 }
 
 pub(super) fn first_rate(args: &PlanArgs) -> f64 {
-    let rate = args.run.records_per_s().expect("an unthrottled rate was refused");
+    let rate = args.run.records_per_s().expect("an unthrottled rate was replaced");
     rate.min(args.max_rate.unwrap_or(rate)).round().max(1.0)
 }
 
 /// The usual number of runs after the warm-up, and the largest possible number.
 pub(super) fn run_count() -> (usize, usize) {
-    let fixed = DESIGN.len() + VALIDATION_RUNS + 1;
+    let fixed = DESIGN.len() + VALIDATION_RUNS + 1 + scaling::CONNECTIONS.len();
     (fixed + 8, fixed + DESIGN.len() + 2 * LADDER_RATES_MAX + 3)
 }
 
@@ -129,6 +130,9 @@ pub(super) async fn measure(
             break;
         }
     }
+    // These runs come last, because they saturate the cluster.
+    measured.scaling = scaling::measure(&runner, args.max_rate).await?;
+    measured.usl = Usl::fit(&measured.scaling);
     Ok(measured)
 }
 

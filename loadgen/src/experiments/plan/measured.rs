@@ -2,6 +2,7 @@
 //!
 //! Fields that earlier releases did not write have defaults, so that their files still open.
 
+use super::scaling::Usl;
 use crate::verdict::result::RunResult;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -171,8 +172,9 @@ pub(super) struct Measured {
     pub(super) checked: Option<Validation>,
     /// The factor that matches the fitted model to the highest baseline rate.
     pub(super) anchor: f64,
-    /// Earlier releases measured scaling by connections. These two fields keep their results.
-    pub(super) usl: Value,
+    /// The curve through `scaling`.
+    pub(super) usl: Option<Usl>,
+    /// The number of connections and their acknowledged records per second.
     pub(super) scaling: Vec<(f64, f64)>,
     #[serde(default)]
     pub(super) cluster: Cluster,

@@ -16,6 +16,7 @@ mod measured;
 mod production;
 mod report;
 mod runner;
+mod scaling;
 mod sizing;
 mod tiering;
 

@@ -88,7 +88,7 @@ impl<'r> Runner<'r> {
         &self,
         name: &str,
         rate: f64,
-        change: fn(&mut Args),
+        change: impl Fn(&mut Args),
     ) -> Result<RunResult, Failure> {
         let number = self.runs.get() + 1;
         self.runs.set(number);

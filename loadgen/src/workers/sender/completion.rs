@@ -2,6 +2,7 @@
 
 use super::{BatchSender, Lane, Link, REST};
 use crate::histogram::Run;
+use crate::verdict::error_codes::RETRIED;
 use crate::workers::batches::SealedBatch;
 use crate::workers::throttle::PRODUCE_WAITS_FROM;
 use model::{ErrorCode, TopicRef};
@@ -31,7 +32,7 @@ impl BatchSender {
         }
         {
             let mut outcome = self.outcome.borrow_mut();
-            outcome.count(format!("retried: {why}"), batch.planned.len() as u64);
+            outcome.count(format!("{RETRIED}{why}"), batch.planned.len() as u64);
             outcome.retries += 1;
             outcome.sequences[batch.slot].retries += 1;
             if unsure {

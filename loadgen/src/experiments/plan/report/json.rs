@@ -43,5 +43,6 @@ pub(super) fn of(planner: &Planner<'_>, sizing: &Sizing, summary: &Summary) -> V
         "check": measured.checked, "measured": measured,
         // These repeat fields of `measured` where the first release wrote them.
         "runs": measured.runs, "shape": measured.shape, "usl": measured.usl,
+        "scaling": measured.scaling,
     })
 }
