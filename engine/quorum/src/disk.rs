@@ -105,7 +105,7 @@ async fn scrub(node: &Node, files: &mut Files) -> Result<(), String> {
 /// Keeps the voter's promises until the controller ends.
 pub(crate) async fn keep_promises(node: Rc<Node>) {
     while !node.is_stopping() {
-        reserve::fill(&node.settings.dir).await;
+        reserve::fill(&node.settings.dir.join(crate::files::LOG_DIR)).await;
         let kept = || node.voter.borrow().as_ref().map(Voter::kept);
         let due = || (kept() != node.saved.get() || node.is_stopping()).then_some(());
         timer::before(Some(clock::now() + NOTE_EVERY), node.changed.until(due)).await;

@@ -2,7 +2,6 @@
 //!
 //! On a full disk the quorum must still elect a leader and commit the deletion that frees space.
 
-use crate::files::LOG_DIR;
 use runtime::fs;
 use runtime::reserve_file::ReserveFile;
 use std::io;
@@ -13,8 +12,8 @@ const BYTES_MIN: u64 = 256 * 1024;
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Takes the space that the reserve lacks, if it is free. The next call makes up for a failure.
-pub(crate) async fn fill(metadata_dir: &Path) {
-    let reserve = ReserveFile::in_dir(&metadata_dir.join(LOG_DIR));
+pub(crate) async fn fill(log_dir: &Path) {
+    let reserve = ReserveFile::in_dir(log_dir);
     if let Ok((total, _)) = reserve.space() {
         let bytes = (total / VOLUME_DIVISOR).clamp(BYTES_MIN, BYTES_MAX);
         let _ = reserve.fill(bytes.next_multiple_of(4096)).await;

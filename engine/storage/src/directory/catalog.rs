@@ -225,34 +225,41 @@ impl Catalog {
         Ok(by_directory)
     }
 
-    /// As `store`, for a disk without any free block. Returns false, and changes nothing, unless all
+    /// As `store`, for a disk without any free block. Returns `None`, and has no effect, unless all
     /// copies are intact and have space. It writes one at a time, so a crash tears at most one.
-    ///
-    /// # Errors
-    /// A write failed in the directory with this number, so some copies may be new.
     pub(super) async fn overwrite(
         &self,
         directories: &[&Path],
-    ) -> Result<bool, (usize, StorageError)> {
-        let (paths, Some(bytes)) = (Self::paths(directories), self.encode()) else {
-            return Ok(false);
-        };
+    ) -> Option<Vec<(PathBuf, StorageError)>> {
+        let (paths, bytes) = (Self::paths(directories), self.encode()?);
         assert!(paths.len() >= COPIES, "another copy outlasts a torn write");
         let blocks = |bytes: &[u8]| bytes.len().div_ceil(DISK_BLOCK_BYTES);
         for path in &paths {
-            let Ok(old) = fs::read(path).await else { return Ok(false) };
-            let is_usable = Self::decode(&old).is_some() && blocks(&bytes) <= blocks(&old);
+            let old = fs::read(path).await.ok()?;
+            if Self::decode(&old).is_none() || blocks(&bytes) > blocks(&old) {
+                return None;
+            }
             // A killed process may have left the copy or its name unsynced.
-            let dir = path.parent().unwrap_or(Path::new("."));
-            if !is_usable || sync(path).await.is_err() || fs::sync_dir(dir).await.is_err() {
-                return Ok(false);
+            sync(path).await.ok()?;
+            fs::sync_dir(path.parent()?).await.ok()?;
+        }
+        let mut failed = Vec::new();
+        for (directory, copies) in directories.iter().zip(paths.chunks(COPIES)) {
+            for path in copies {
+                let whole = 0..bytes.len();
+                let Err(error) = fs::patch(path, &bytes, &[whole]).await else { continue };
+                // A copy-on-write file system refuses the first write already.
+                let is_refused = path == &paths[0] && fs::is_full(&error);
+                if is_refused && fs::read(path).await.is_ok_and(|now| !now.starts_with(&bytes)) {
+                    return None;
+                }
+                // Another copy may be new, so the change stands and this directory goes offline.
+                failed.push((directory.to_path_buf(), StorageError::of(path, "sync", &error)));
+                break;
             }
         }
-        for (at, path) in paths.iter().enumerate() {
-            let written = fs::patch(path, &bytes, std::slice::from_ref(&(0..bytes.len()))).await;
-            written.map_err(|error| (at / COPIES, StorageError::of(path, "write", &error)))?;
-        }
-        Ok(true)
+        assert!(failed.len() <= directories.len(), "a directory fails once");
+        Some(failed)
     }
 
     /// `None` if a text is too long.

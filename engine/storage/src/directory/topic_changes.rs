@@ -255,17 +255,7 @@ async fn store_everywhere(
     }
     if stored.as_ref().is_err_and(StorageError::is_full) {
         // The reserve is used up, and this change may be the deletion that frees space.
-        match catalog.overwrite(&paths).await {
-            Ok(true) => stored = Ok(Vec::new()),
-            Ok(false) => {}
-            Err((number, error)) => {
-                is_stored.set(true);
-                if !error.is_passing() {
-                    online[number].health().set_offline(&error);
-                }
-                return Err(error);
-            }
-        }
+        stored = catalog.overwrite(&paths).await.map_or(stored, Ok);
     }
     let failed = stored?;
     is_stored.set(true);

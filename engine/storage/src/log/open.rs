@@ -385,8 +385,7 @@ async fn recover_active(
     assert!(from.position <= end && from.offset <= log_end, "a walk goes forward");
     assert!(active.base <= log_end, "a segment ends behind its base");
     active.first_timestamp = first_timestamp(&path, &file, end, &active.last_block).await;
-    active.end = end;
-    active.boundary = end;
+    (active.end, active.boundary) = (end, end);
     active.allocated = length_of(&file, &path)? / DISK_BLOCK_BYTES as u64 * DISK_BLOCK_BYTES as u64;
     active.index = (from.position == 0).then_some(index);
     active.index_length = (!moved && rest_is_empty && !home.was_cut_short.get()).then_some(end);

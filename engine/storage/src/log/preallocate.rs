@@ -29,6 +29,7 @@ impl LogState {
     }
 
     fn ahead_bytes(&self) -> u64 {
+        const { assert!(AHEAD_BYTES_MIN.is_multiple_of(DISK_BLOCK_BYTES as u64)) };
         (self.recent_bytes / 2).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX)
     }
 }
@@ -62,6 +63,8 @@ impl Log {
         least: u64,
         needed: u64,
     ) -> Result<(), StorageError> {
+        assert!(needed <= least, "the segment gets at least what the write needs");
+        assert_eq!(needed % DISK_BLOCK_BYTES as u64, 0, "direct writes are whole blocks");
         let (allocated, written, target) = {
             let mut state = self.state.borrow_mut();
             let segment_bytes = whole_blocks(self.settings().segment_bytes);

@@ -127,6 +127,7 @@ impl Log {
             Some(loaded) => Some(loaded),
             None => fs::read(&path).await.ok().and_then(|bytes| self.decode_index(index, &bytes)),
         };
+        assert!(index <= self.state.borrow().written.segment, "a read keeps its segment");
         let entries = known.map_or(Vec::new(), |known| known.entries().to_vec());
         let segment = &self.state.borrow().segments[index];
         Verifier::new(segment.base, segment.compacted.is_some(), entries, from)
@@ -148,6 +149,7 @@ impl Log {
             return Ok(0);
         }
         let (home, from) = (self.home(), block_floor(position));
+        assert!(((position - from) as usize) < LARGE_READ_BYTES, "a step makes progress");
         let wanted = (position - from) as usize..LARGE_READ_BYTES.min((end - from) as usize);
         let path = self.state.borrow().segments[index].log_path(&self.dir());
         let _place = home.place_for_file(self).await;
@@ -185,6 +187,7 @@ impl Log {
     ) -> Option<PathBuf> {
         let path = self.state.borrow().segments[index].index_path(&self.dir());
         let position = verifier.position();
+        assert!(verifier.found.is_empty(), "the findings were taken before");
         let rebuilt = verifier.rebuilt.filter(|_| is_whole);
         let is_intact = match fs::read(&path).await {
             // The active segment's index may have grown since the last step.
