@@ -214,8 +214,10 @@ pub(crate) async fn offline_coordinators(
     cluster: &mut Cluster,
     topic: &str,
 ) -> Result<Option<String>, String> {
-    let metadata = cluster.metadata(Some(vec![topic.to_owned()])).await?;
-    let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    // A request that names the topic would log a denial for a user who may not describe it.
+    let metadata = cluster.metadata(None).await?;
+    let own = metadata.topics.iter().filter(|one| one.name.as_deref() == Some(topic));
+    let partitions = own.flat_map(|topic| &topic.partitions);
     let offline = partitions.filter(|one| one.leader_id < 0).count();
     Ok((offline > 0).then(|| {
         format!("the list may be incomplete: {offline} partitions of {topic} are offline")

@@ -265,7 +265,13 @@ async fn until_known(cluster: &mut Cluster, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-async fn delete(cluster: &mut Cluster, topics: Vec<String>, if_exists: bool) -> Result<(), String> {
+async fn delete(
+    cluster: &mut Cluster,
+    mut topics: Vec<String>,
+    if_exists: bool,
+) -> Result<(), String> {
+    let mut named = std::collections::BTreeSet::new();
+    topics.retain(|topic| named.insert(topic.clone()));
     if topics.len() > 1 {
         // A deletion cannot be undone, so one wrong name must prevent all of them.
         let metadata = cluster.metadata(Some(topics.clone())).await?;

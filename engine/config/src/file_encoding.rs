@@ -29,7 +29,7 @@ pub(super) fn reconcile(entry: &mut Entry) -> Vec<String> {
     if is_utf8(&entry.value) {
         warnings.push(
             "The value has UTF-8 characters, but a properties file is read as ISO-8859-1, as in \
-             Kafka. Write them as \\uXXXX; for a directory, first move its data to that name."
+             Kafka. Write them as \\u escapes; for a directory, first move its data to that name."
                 .to_owned(),
         );
     }

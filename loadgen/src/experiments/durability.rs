@@ -107,7 +107,7 @@ impl Combination {
         keys: &str,
     ) -> Result<Self, Failure> {
         let (embedded, keyed) = (base.bootstrap_server.is_none(), keys != "none");
-        let mut base = base.clone();
+        let mut base = Args { fault: Vec::new(), ..base.clone() };
         let mut flags = vec![format!("--acks={acks}"), format!("--key={keys}")];
         if embedded {
             base.topic_config.retain(|setting| !setting.starts_with(LEVEL_SETTING));
@@ -142,7 +142,6 @@ fn levels(base: &Args) -> Result<Vec<&'static str>, Failure> {
         LEVELS.into_iter().filter(|level| selected.is_none_or(|one| one == *level)).collect();
     let conflicts = [
         (levels.is_empty(), "--topic-config weir.durability must be memory, os or disk"),
-        (!base.fault.is_empty(), "durability injects its own faults; omit --fault"),
         (
             base.num_records.is_some(),
             "durability times its faults by --duration; omit --num-records",
@@ -171,6 +170,7 @@ fn combinations(base: &Args) -> Result<Vec<Combination>, Failure> {
     for name in ["acks", "key"].into_iter().filter(|name| !is_typed(name)) {
         applicability::unused(base, name, "durability varies it; only a flag selects one value");
     }
+    applicability::unused(base, "fault", "durability injects its own faults");
     let all_acks = [("0", Acks::None), ("1", Acks::Leader), ("all", Acks::All)];
     let all_keys = match is_typed("key") {
         true => vec![base.key.to_string()],

@@ -69,11 +69,12 @@ impl SearchArgs {
         }
         (run.quiet, run.dry_run, run.metrics_listen) = (true, false, None);
         // The slope that shows a growing lag needs enough samples.
+        run.replay = None;
         run.lag_interval = run.lag_interval.min(run.duration / LAG_SAMPLES);
         run
     }
 
-    /// Refuses the options that no trial would apply, and returns the first trial.
+    /// Checks that the trials can apply the options, and returns the first trial.
     fn check(&self) -> Result<Variant, Failure> {
         let run = &self.run;
         let has_confirmations = self.confirm > 0 && run.num_records.is_none();
@@ -84,15 +85,7 @@ impl SearchArgs {
                 run.rate_profile != Profile::Constant,
                 "search requires a constant rate; omit --rate-profile",
             ),
-            (
-                run.replay.is_some(),
-                "search requires a constant rate; omit --replay, or sweep --replay-speed",
-            ),
             (given::is_typed("from") && self.from > self.max, "--from must not exceed --max"),
-            (
-                self.confirm_duration.is_some() && !has_confirmations,
-                "--confirm-duration cannot be used with --confirm 0 or --num-records",
-            ),
             (
                 run.without_timing && run.assert.is_empty() && run.consumer_count() > 0,
                 "the default objective limits a latency; omit --without-timing or set --assert",
@@ -101,10 +94,17 @@ impl SearchArgs {
                 run.num_records.is_some() && !run.warmup.longest().is_zero(),
                 "at higher rates the warm-up would use up --num-records; set --warmup 0s or use --duration",
             ),
-            (lag_is_sparse, "--lag-interval must be at most a twentieth of --duration in a search"),
         ];
         if let Some((_, why)) = conflicts.iter().find(|(applies, _)| *applies) {
             return Err(Failure::usage(*why));
+        }
+        applicability::unused(run, "replay", "search needs a constant rate; sweep --replay-speed");
+        if self.confirm_duration.is_some() && !has_confirmations {
+            let why = "there is no timed confirmation with --confirm 0 or --num-records";
+            applicability::ignored("confirm-duration", why);
+        }
+        if lag_is_sparse {
+            applicability::ignored("lag-interval", "a trial samples the lag at least 20 times");
         }
         applicability::unused(run, "rate", "search chooses the rates; set --from and --max");
         let [first, confirmation] =

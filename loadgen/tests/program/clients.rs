@@ -189,10 +189,10 @@ fn an_existing_topic_must_have_the_requested_layout() {
     let broker = Broker::start("");
     let line = "--topic kept --rate 100 --duration 100ms --warmup 0s --consumers 0";
     broker.run(&format!("{line} --partitions 2 --keep-topic"));
-    for option in ["--partitions 1", "--replication-factor 3"] {
-        let (code, text, _) = broker.run(&format!("{line} {option}"));
-        assert!(code == Some(1) && text.contains(option), "{text}");
-    }
+    let (code, text, _) = broker.run(&format!("{line} --partitions 1"));
+    assert!(code == Some(1) && text.contains("--partitions 1"), "{text}");
+    let (_, text, json) = broker.run(&format!("{line} --replication-factor 3"));
+    assert!(!json.is_null() && text.contains("--replication-factor has no effect"), "{text}");
     assert_eq!(broker.run(line).2["options"]["partitions"], 2);
 }
 

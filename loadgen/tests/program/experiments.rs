@@ -70,32 +70,15 @@ fn directory_with_inputs() -> TemporaryDir {
 }
 
 #[test]
-fn a_flag_that_no_run_would_apply_is_refused_by_name() {
+fn contradictory_flags_are_refused_by_name() {
     let dir = directory_with_inputs();
     for (line, named) in [
-        ("--key-size|8", "--key-size"),
-        ("--key|uniform:1000|--key-size|2", "--key-size"),
-        ("--rate|10000|--rate-profile|ramp:1..9", "--rate cannot"),
-        ("--replay|replay.csv|--record-size|100", "--record-size"),
-        ("--rate|max|--arrivals|poisson", "--arrivals"),
         ("--consumers|0|--backlog|1MB", "--backlog"),
-        ("--group-protocol|share|--auto-commit-interval-ms|9", "--auto-commit-interval-ms"),
-        ("--group-protocol|consumer|--session-timeout-ms|9", "--session-timeout-ms"),
-        ("--bootstrap-server|127.0.0.1:1|--data-dir|data", "--data-dir"),
         ("--bootstrap-server|127.0.0.1:1|--broker-pid|4000000000", "no such process"),
         ("--num-records|1000|--warmup|5s", "--warmup"),
         ("--without-timing|--assert|e2e.p99<5ms", "--without-timing"),
-        ("search|--rate|10000", "--from"),
-        ("search|--replay|replay.csv", "--replay"),
-        ("search|--metrics-listen|127.0.0.1:0", "--metrics-listen"),
-        ("sweep|--vary|key-size=8,9", "--key-size"),
-        ("sweep|--vary|acks=0,1|--acks|all", "--acks"),
         ("sweep|--vary|acks=0|--vary|acks=1", "twice"),
-        ("compare|--output here|", "--output"),
-        ("compare|||--full-screen", "--full-screen"),
-        ("mix|--load|--brokers 3", "--brokers"),
         ("mix|--load||--load||--fault|kill@1s", "--fault"),
-        ("durability|--fault|kill@1s", "--fault"),
         ("durability|--enable-idempotence", "--acks"),
     ] {
         let (code, text) = dry_run(line, &dir);
@@ -104,12 +87,29 @@ fn a_flag_that_no_run_would_apply_is_refused_by_name() {
 }
 
 #[test]
-fn a_flag_that_cannot_change_the_measurement_causes_a_note_and_the_run_continues() {
+fn a_flag_that_no_run_applies_causes_a_warning_and_the_run_continues() {
     let dir = directory_with_inputs();
     for (line, flag) in [
         ("--consumers|0|--fetch-min-bytes|9", "--fetch-min-bytes"),
         ("--consumers|0|--group-protocol|consumer", "--group-protocol"),
         ("--keep-topic", "--keep-topic"),
+        ("--key|uniform:1000|--key-size|2", "--key-size"),
+        ("--key-size|8", "--key-size"),
+        ("--rate|10000|--rate-profile|ramp:1..9", "--rate"),
+        ("--replay|replay.csv|--record-size|100", "--record-size"),
+        ("--rate|max|--arrivals|poisson", "--arrivals"),
+        ("--group-protocol|share|--auto-commit-interval-ms|9", "--auto-commit-interval-ms"),
+        ("--group-protocol|consumer|--session-timeout-ms|9", "--session-timeout-ms"),
+        ("--bootstrap-server|127.0.0.1:1|--data-dir|data", "--data-dir"),
+        ("search|--rate|10000", "--rate"),
+        ("search|--replay|replay.csv", "--replay"),
+        ("search|--metrics-listen|127.0.0.1:0", "--metrics-listen"),
+        ("sweep|--vary|key-size=8,9", "--key-size"),
+        ("sweep|--vary|acks=0,1|--acks|all", "--acks"),
+        ("compare|--output here|", "--output"),
+        ("compare|||--full-screen", "--full-screen"),
+        ("mix|--load|--brokers 3", "--brokers"),
+        ("durability|--fault|kill@1s", "--fault"),
         ("--num-records|9|--duration|1s", "--duration"),
         ("--header-size|9", "--header-size"),
         ("sweep|--vary|acks=0,1|--consumers|0|--verify|sequence", "--verify"),

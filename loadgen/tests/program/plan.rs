@@ -150,11 +150,19 @@ fn the_latency_objective_sizes_the_cluster_or_is_refused() {
 }
 
 #[test]
-fn options_that_cannot_be_applied_are_refused_by_name() {
+fn run_options_that_cannot_be_applied_cause_a_warning() {
+    for flags in ["--compression-type lz4", "--acks 1", "--rate 5k"] {
+        let plan = Plan::of_earlier(flags);
+        let warning = format!("{} has no effect", words(flags)[0]);
+        assert!(plan.code == 0 && plan.stderr.contains(&warning), "{flags}: {}", plan.stderr);
+    }
+    let plan = Plan::run(&words("--fault pause@1s --dry-run"));
+    assert!(plan.code == 0 && plan.stderr.contains("--fault has no effect"), "{}", plan.stderr);
+}
+
+#[test]
+fn invalid_plan_options_are_refused_by_name() {
     for flags in [
-        "--compression-type lz4",
-        "--acks 1",
-        "--rate 5k",
         "--max-rate 5k",
         "--groups 2 --read-fanout 3",
         "--prometheus-window 1d",
@@ -168,8 +176,6 @@ fn options_that_cannot_be_applied_are_refused_by_name() {
             plan.stderr
         );
     }
-    let plan = Plan::run(&words("--fault pause@1s"));
-    assert!(plan.code == 1 && plan.stderr.contains("--fault"), "{}", plan.stderr);
 }
 
 #[test]
@@ -270,7 +276,7 @@ fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
 #[test]
 fn a_dry_run_describes_all_runs() {
     let plan = Plan::run(&words("--dry-run --duration 4s --warmup 1s"));
-    for text in ["3 embedded brokers, replication factor 3", "about 21", "5 seconds each"] {
+    for text in ["3 embedded brokers, replication factor 3", "about 26", "5 seconds each"] {
         assert!(plan.stdout.contains(text), "{text}: {}{}", plan.stdout, plan.stderr);
     }
 }

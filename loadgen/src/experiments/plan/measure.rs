@@ -8,6 +8,7 @@ use super::runner::{self, Runner};
 use super::scaling::{self, Usl};
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::search::{self, TrialOutcome};
+use crate::load::Rate;
 use crate::load::sizes::Sizes;
 use crate::options::args::Args;
 use crate::redaction;
@@ -131,7 +132,7 @@ pub(super) async fn measure(
         }
     }
     // These runs come last, because they saturate the cluster.
-    measured.scaling = scaling::measure(&runner, args.max_rate).await?;
+    measured.scaling = measure_scaling(&runner, args.max_rate).await?;
     measured.usl = Usl::fit(&measured.scaling);
     Ok(measured)
 }
@@ -337,4 +338,24 @@ fn about(run: &Args, baseline: &RunResult) -> Vec<(String, String)> {
     ]
     .map(|(name, value)| (name.to_owned(), value))
     .into()
+}
+
+/// The acknowledged records per second of producers with one request in flight each, up to `max_rate`.
+async fn measure_scaling(
+    runner: &Runner<'_>,
+    max_rate: Option<f64>,
+) -> Result<Vec<(f64, f64)>, Failure> {
+    let mut points = Vec::new();
+    for connections in scaling::CONNECTIONS {
+        let change = |run: &mut Args| {
+            run.rate = max_rate.map_or(Rate::Max, Rate::Records);
+            (run.producers, run.consumers, run.read_again) = (Some(connections), Some(0), false);
+            (run.max_in_flight, run.linger_ms) = (1, 0.0);
+            run.batch_size = 16_384;
+            run.assert.clear();
+        };
+        let result = runner.run(&format!("{connections} connections"), 1.0, change).await?;
+        points.push((f64::from(connections), result.throughput.acknowledged_per_s));
+    }
+    Ok(points)
 }

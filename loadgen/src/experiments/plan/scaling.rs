@@ -1,9 +1,5 @@
-//! Measures how throughput grows with the number of connections, and fits a curve to it.
+//! Fits a curve to the throughput at several numbers of connections.
 
-use super::runner::Runner;
-use crate::exit::Failure;
-use crate::load::Rate;
-use crate::options::args::Args;
 use crate::statistics::nnls;
 use serde::{Deserialize, Serialize};
 
@@ -42,26 +38,6 @@ impl Usl {
         let errors = points.iter().map(|(n, rate)| (usl.at(*n) / rate - 1.0).abs());
         Some(Self { worst_error: errors.fold(0.0, f64::max), ..usl })
     }
-}
-
-/// The acknowledged records per second of producers with one request in flight each, up to `max_rate`.
-pub(super) async fn measure(
-    runner: &Runner<'_>,
-    max_rate: Option<f64>,
-) -> Result<Vec<(f64, f64)>, Failure> {
-    let mut points = Vec::new();
-    for connections in CONNECTIONS {
-        let change = |run: &mut Args| {
-            run.rate = max_rate.map_or(Rate::Max, Rate::Records);
-            (run.producers, run.consumers, run.read_again) = (Some(connections), Some(0), false);
-            (run.max_in_flight, run.linger_ms) = (1, 0.0);
-            run.batch_size = 16_384;
-            run.assert.clear();
-        };
-        let result = runner.run(&format!("{connections} connections"), 1.0, change).await?;
-        points.push((f64::from(connections), result.throughput.acknowledged_per_s));
-    }
-    Ok(points)
 }
 
 #[cfg(test)]
