@@ -68,7 +68,9 @@ fn retention_deletes_whole_objects_from_the_start() {
     assert_eq!(retained(&head, None, Some(0), 0), 30);
     assert_eq!(retained(&head, Some(1000), None, 0), 20);
     head.entries[1].written_ms = 3000;
-    assert_eq!(retained(&head, Some(1000), None, 0), 10);
+    assert_eq!(retained(&head, Some(1000), None, 0), 20, "a late upload does not extend retention");
+    head.entries[1].max_timestamp = -1;
+    assert_eq!(retained(&head, Some(1000), None, 0), 10, "without timestamps, the upload counts");
     head.entries[0].max_timestamp = i64::MAX;
     assert_eq!(retained(&head, Some(0), None, 0), 5);
 }

@@ -643,6 +643,8 @@ fn a_controller_on_a_full_disk_waits_for_space() {
     BufReader::new(node.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let address = line.trim().strip_prefix("listening on ").unwrap().to_owned();
     let filler = small.0.path().join("filler");
+    // The reserve is used up too.
+    std::fs::write(small.0.path().join("__cluster_metadata-0/reserve"), "").unwrap();
     let written = std::fs::write(&filler, vec![1; 2 << 20]);
     assert!(written.is_err(), "it is full");
     // More than fits the log's last block.

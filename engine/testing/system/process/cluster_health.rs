@@ -1,32 +1,14 @@
 //! The client commands while a cluster loses one node and then its quorum.
 
-use crate::common::{Broker, free_port, weir};
+use crate::common::Broker;
+use crate::monitoring::get;
 use crate::produce_consume::{Running, numbers, text, until};
-use runtime::fs::TemporaryDir;
+use crate::three_nodes::ThreeNodes;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
-use std::process::Stdio;
-
-/// Three combined nodes and their client addresses. Node N is at index N - 1.
-fn start_three(dir: &TemporaryDir) -> ([Running; 3], [String; 3]) {
-    let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let (brokers, controllers) = (addresses(), addresses());
-    let nodes = [0, 1, 2].map(|index| {
-        let mut command = weir(&[
-            "--process.roles=broker,controller",
-            &format!("--node.id={}", index + 1),
-            &format!("--controller.quorum.bootstrap.servers={}", controllers.join(",")),
-            &format!("--listeners={},CONTROLLER://{}", brokers[index], controllers[index]),
-            &format!("--log.dirs={}/{index}", dir.path().display()),
-            "--weir.shards=1",
-        ]);
-        Running(Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()))
-    });
-    (nodes, brokers)
-}
 
 /// The exit code, and each check as `name=status`.
-fn health(address: &str) -> (Option<i32>, String) {
+pub(crate) fn health(address: &str) -> (Option<i32>, String) {
     let output = Running::start(address, "cluster health --format json").finish(b"");
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let check = |row: &Value| format!("{}={} ", row["check"], row["status"]).replace('"', "");
@@ -44,13 +26,8 @@ fn a_standalone_broker_is_healthy() {
 
 #[test]
 fn records_survive_a_failover_and_health_names_each_fault() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-    let (nodes, brokers) = start_three(&dir);
-    let (mut nodes, all) = (nodes.map(Some), brokers.join(","));
-    until("three brokers have registered", || {
-        let create = "topic create t -p 1 -r 3 -c min.insync.replicas=2 --if-not-exists";
-        Running::start(&all, create).finish(b"").status.success()
-    });
+    let mut nodes = ThreeNodes::start(&[]);
+    let (brokers, all) = (nodes.brokers.clone(), nodes.brokers.join(","));
     until("the new cluster is healthy", || brokers.iter().all(|one| health(one).0 == Some(0)));
     let partitions: Value =
         serde_json::from_str(&text(&all, "cluster partitions t --format json", "")).unwrap();
@@ -61,7 +38,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
     let mut consumed = BufReader::new(consumer.child().stdout.take().unwrap()).lines();
     producer.child().stdin.as_mut().unwrap().write_all(numbers(0..100).as_bytes()).unwrap();
     let mut lines: Vec<String> = consumed.by_ref().take(100).map(Result::unwrap).collect();
-    nodes[leader] = None;
+    nodes.kill(leader);
     let produced = producer.finish(numbers(100..200).as_bytes());
     assert!(produced.status.success(), "{produced:?}");
     lines.extend(consumed.map(Result::unwrap));
@@ -74,7 +51,7 @@ fn records_survive_a_failover_and_health_names_each_fault() {
                     overdue-scrubs=ok ";
     until(one_down, || health(survivor) == (Some(1), one_down.to_owned()));
 
-    nodes[(leader + 2) % 3] = None;
+    nodes.kill((leader + 2) % 3);
     until("the lost quorum is reported", || {
         let (code, checks) = health(survivor);
         code == Some(1) && checks.starts_with("controller=failed")
@@ -107,20 +84,15 @@ fn group_lag_counts_partitions_without_an_offset_or_a_consumer() {
 
 #[test]
 fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
-    let dir = TemporaryDir::new(&std::env::temp_dir(), "weir-test").unwrap();
-    let (_nodes, brokers) = start_three(&dir);
-    let at = &brokers[0];
-    until("three brokers have registered", || {
-        let create = "topic create all -p 1 -r 3 --if-not-exists";
-        Running::start(at, create).finish(b"").status.success()
-    });
-    text(at, "topic create t -p 1 -r 1", "");
-    text(at, "produce t", &format!("{}\n", "x".repeat(100_000)).repeat(100));
+    let nodes = ThreeNodes::start(&[]);
+    let at = &nodes.brokers[0];
+    text(at, "topic create moved -p 1 -r 1", "");
+    text(at, "produce moved", &format!("{}\n", "x".repeat(100_000)).repeat(100));
     let partitions: Value =
-        serde_json::from_str(&text(at, "cluster partitions t --format json", "")).unwrap();
+        serde_json::from_str(&text(at, "cluster partitions moved --format json", "")).unwrap();
     let target = partitions[0]["leader"].as_u64().unwrap() % 3 + 1;
-    let plan = dir.path().join("plan.json");
-    let moves = json!({"partitions": [{"topic": "t", "partition": 0, "replicas": [target]}]});
+    let plan = nodes.dir.path().join("plan.json");
+    let moves = json!({"partitions": [{"topic": "moved", "partition": 0, "replicas": [target]}]});
     std::fs::write(&plan, moves.to_string()).unwrap();
     text(at, &format!("cluster reassign execute {} --throttle 1KiB", plan.display()), "");
 
@@ -128,4 +100,24 @@ fn a_slow_reassignment_shows_progress_and_is_not_unhealthy() {
     let lines = BufReader::new(waiting.child().stderr.take().unwrap()).lines();
     assert!(lines.map(Result::unwrap).take(20).any(|line| line.contains("MB left to copy")));
     until("a reassignment is no fault", || health(at).0 == Some(0));
+}
+
+#[test]
+fn insyncz_fails_while_a_restarted_broker_is_ready_but_outside_the_isr() {
+    let mut nodes = ThreeNodes::start(&[]);
+    let (at, port) = (nodes.brokers[0].clone(), nodes.metrics[2]);
+    let status = |route| get(port, route).map(|(status, _)| status);
+    until("the new node is in sync", || status("/insyncz") == Some(200));
+    nodes.kill(2);
+    text(&at, "produce t --timeout 2m", &format!("{}\n", "x".repeat(100_000)).repeat(100));
+    text(&at, "config set topic t follower.replication.throttled.replicas=*", "");
+    text(&at, "config set broker 3 follower.replication.throttled.rate=1024", "");
+    nodes.restart(2);
+    until("the restarted node is ready", || status("/readyz") == Some(200));
+    let (code, reason) = get(port, "/insyncz").unwrap();
+    assert!(code == 503 && reason.contains("1 replicas are outside the ISR"), "{reason}");
+    text(&at, "config unset topic t follower.replication.throttled.replicas", "");
+    until("the node has caught up", || status("/insyncz") == Some(200));
+    let behind = text(&nodes.brokers[2], "cluster partitions --under-replicated --format json", "");
+    assert_eq!(behind.trim(), "[]");
 }

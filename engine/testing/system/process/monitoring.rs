@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use wire::messages::*;
 
 /// The status and body of a response, or `None` if the port is closed.
-fn get(port: u16, path: &str) -> Option<(u16, String)> {
+pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port)).ok()?, String::new());
     write!(stream, "GET {path} HTTP/1.1\r\n\r\n").ok()?;
     stream.read_to_string(&mut response).ok()?;
@@ -21,7 +21,7 @@ fn get(port: u16, path: &str) -> Option<(u16, String)> {
 }
 
 /// A page in which every series is declared, and none is repeated.
-fn page(port: u16, path: &str) -> String {
+pub(crate) fn page(port: u16, path: &str) -> String {
     let (status, body) = get(port, path).unwrap();
     assert_eq!(status, 200, "{body}");
     let (mut seen, mut family) = (BTreeSet::new(), "no family");
@@ -34,7 +34,7 @@ fn page(port: u16, path: &str) -> String {
 }
 
 /// The sum of the samples that start with `prefix`.
-fn sum(page: &str, prefix: &str) -> f64 {
+pub(crate) fn sum(page: &str, prefix: &str) -> f64 {
     let samples = page.lines().filter(|line| line.starts_with(prefix));
     samples.map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap()).sum()
 }

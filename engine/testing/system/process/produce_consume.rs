@@ -58,13 +58,13 @@ pub(crate) fn text(address: &str, arguments: &str, input: &str) -> String {
 }
 
 /// The standard error of a command that must exit with code 1.
-fn failure(address: &str, arguments: &str, input: &str) -> String {
+pub(crate) fn failure(address: &str, arguments: &str, input: &str) -> String {
     let output = Running::start(address, arguments).finish(input.as_bytes());
     assert_eq!(output.status.code(), Some(1), "{arguments}");
     String::from_utf8(output.stderr).unwrap()
 }
 
-fn rows(address: &str, arguments: &str) -> Vec<Value> {
+pub(crate) fn rows(address: &str, arguments: &str) -> Vec<Value> {
     serde_json::from_str(&text(address, &format!("{arguments} --format json"), "")).unwrap()
 }
 
@@ -172,7 +172,7 @@ fn a_typed_line_is_sent_at_once_and_a_lost_broker_names_the_lines() {
 }
 
 #[test]
-fn a_group_resumes_after_what_it_printed_and_lag_counts_only_readable_records() {
+fn a_group_resumes_after_what_it_printed_and_skips_deleted_records() {
     let broker = Broker::start(&NO_REBALANCE_DELAY);
     let at = &broker.address;
     text(at, "produce t", &numbers(0..100));
@@ -180,8 +180,7 @@ fn a_group_resumes_after_what_it_printed_and_lag_counts_only_readable_records() 
     assert_eq!(text(at, "consume t -g g -n 5", ""), numbers(10..15));
     assert_eq!(rows(at, "group lag")[0]["lag"], 85);
     text(at, "topic delete-records t -p 0 -o 90", "");
-    assert_eq!(rows(at, "group lag g")[0]["lag"], 10);
-    assert_eq!(rows(at, "group describe g")[0]["lag"], 10);
+    assert_eq!(rows(at, "group lag g")[0]["deleted_unread"], 75);
     assert_eq!(text(at, "consume t -g g", ""), numbers(90..100));
     assert_eq!(rows(at, "group lag g")[0]["lag"], 0);
     assert!(failure(at, "group lag missing", "").contains("GROUP_ID_NOT_FOUND"));

@@ -259,6 +259,7 @@ fn over_quota(request: &mut Intercepted<'_>, throttle_time_ms: i32) -> Option<(V
 fn topic_commands_wait_and_retry_only_the_throttled_topics() {
     let proxy =
         proxied(|request, number| (number < 2).then(|| over_quota(request, THROTTLE_MS))?);
+    proxy.broker.client().create("b", 1);
     for (arguments, expected) in [
         ("create a", "a: created\n"),
         ("alter a --partitions 3", "a: 3 partitions\n"),

@@ -164,10 +164,11 @@ fn open_transaction(broker: &mut TieredBroker) -> Producer {
     });
     let producer =
         Producer { id: ProducerId(response.producer_id), epoch: response.producer_epoch };
+    let now = runtime::clock::unix_ms();
     let mut builder = BatchBuilder::default();
-    builder.begin(1_000);
+    builder.begin(now);
     builder.set_producer(producer, 0, true);
-    builder.push(1_000, None, Some(b"in a transaction"), &[]);
+    builder.push(now, None, Some(b"in a transaction"), &[]);
     let (error, _) = broker.client.write(12, "x", 0, builder.finish(Compression::None));
     assert_eq!(error, ErrorCode::None);
     producer

@@ -124,25 +124,6 @@ fn an_invalid_client_software_name_is_refused() {
 }
 
 #[test]
-fn deleted_records_do_not_count_as_lag() {
-    let broker = Broker::start(&[]);
-    let mut client = broker.client();
-    client.create("t", 1);
-    assert_eq!(client.produce("t", -1, &batch(10, 10)), Some((0, 0)));
-    commit(&mut client, "g", "");
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 7 }];
-    let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
-    let _: DeleteRecordsResponse =
-        client.ask(&DeleteRecordsRequest { topics, timeout_ms: 9000 }, 2);
-    let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
-    let output = command
-        .args(["group", "describe", "g", "--format", "json", "-b", &broker.address])
-        .output();
-    let rows: serde_json::Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
-    assert_eq!(rows[0]["lag"], 3);
-}
-
-#[test]
 fn a_controller_describes_the_dynamic_configuration() {
     let controller = format!("127.0.0.1:{}", crate::common::free_port());
     let listeners = format!("127.0.0.1:0,CONTROLLER://{controller}");

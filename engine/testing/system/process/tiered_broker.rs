@@ -23,7 +23,9 @@ pub(crate) const VALUE_BYTES: usize = 200;
 /// A segment holds three batches, and only the active segment stays local.
 pub(crate) const TIERED: &str =
     "remote.storage.enable=true segment.bytes=8192 local.retention.bytes=1";
-const QUICK: &str = "remote.log.manager.task.interval.ms=50 log.retention.check.interval.ms=50 \
+/// Some tests write records with timestamps from 1970, which must not expire.
+const QUICK: &str = "log.retention.hours=-1 \
+    remote.log.manager.task.interval.ms=50 log.retention.check.interval.ms=50 \
     offsets.topic.num.partitions=1 transaction.state.log.num.partitions=1 weir.shards=2 \
     share.coordinator.state.topic.num.partitions=1 weir.shards.active.min=2";
 const SMALL_OBJECTS: &str = "weir.remote.object.bytes=16384 weir.remote.delete.delay.ms=0";
@@ -166,7 +168,7 @@ impl TieredBroker {
     }
 
     pub(crate) fn write(&mut self, batches: usize) {
-        (0..batches).for_each(|_| _ = self.write_at(1_000));
+        (0..batches).for_each(|_| _ = self.write_at(runtime::clock::unix_ms()));
     }
 
     pub(crate) fn written_from(&self, offset: i64) -> Vec<Record> {

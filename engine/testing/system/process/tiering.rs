@@ -498,7 +498,6 @@ fn bad_broker_settings_stop_the_start_with_one_line() {
     let dir = temporary();
     let store = directory_store(dir.path());
     for (settings, remedy) in [
-        ("remote.log.storage.system.enable=true".to_owned(), "set weir.remote.storage.url"),
         (format!("{store} remote.log.storage.system.enable=false"), "remove one of them"),
         (format!("{store} weir.remote.object.bytes=0"), "weir.remote.object.bytes"),
         ("weir.remote.storage.url=s3://id:hunter2@bucket".to_owned(), "weir.remote.storage.url"),

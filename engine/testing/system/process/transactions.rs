@@ -24,10 +24,11 @@ use wire::primitives::put_string;
 use wire::produce;
 
 fn batch(producer: Producer, sequence: i32, records: u8, transactional: bool) -> Vec<u8> {
-    let mut builder = BatchBuilder::default();
-    builder.begin(1_000);
+    // An old timestamp would make the marker roll the segment.
+    let (mut builder, now) = (BatchBuilder::default(), runtime::clock::unix_ms());
+    builder.begin(now);
     builder.set_producer(producer, sequence, transactional);
-    (0..records).for_each(|n| builder.push(1_000, Some(b"k"), Some(&[n]), &[]));
+    (0..records).for_each(|n| builder.push(now, Some(b"k"), Some(&[n]), &[]));
     builder.finish(Compression::None).to_vec()
 }
 

@@ -1,0 +1,82 @@
+//! A node of a cluster stays operable on a full disk, and preallocation does not fill one.
+
+use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{Mounted, batch, free_port, weir};
+use crate::produce_consume::{Running, text, until};
+use crate::tiered_broker::files;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Takes all free space, as another program on the volume would.
+fn fill(disk: &Path) {
+    let ballast = std::fs::File::options().create(true).append(true).open(disk.join("ballast"));
+    let mut ballast = ballast.unwrap();
+    while ballast.write_all(&[1; 4096]).is_ok() {}
+}
+
+#[test]
+fn a_combined_node_starts_deletes_a_topic_and_shortens_retention_on_a_full_disk() {
+    let Some(disk) = Mounted::tmpfs(64 << 20) else {
+        return println!("skipped: no tmpfs may be mounted here");
+    };
+    let (disk, port, controller) = (disk.0.path(), free_port(), free_port());
+    let start = || {
+        let mut command = weir(&[
+            "--process.roles=broker,controller",
+            "--node.id=1",
+            &format!("--controller.quorum.bootstrap.servers=127.0.0.1:{controller}"),
+            &format!("--listeners=127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}"),
+            &format!("--log.dirs={}/data", disk.display()),
+            "--weir.metrics.listen=127.0.0.1:0",
+        ]);
+        command.args(["--weir.shards=1", "--weir.journal.bytes=0", "--weir.tail.shared=none"]);
+        command.arg("--log.retention.check.interval.ms=100");
+        Logged::start(command)
+    };
+    let mut node = start();
+    let at = &node.address.clone();
+    let records = format!("{}\n", "x".repeat(100_000)).repeat(100);
+    for topic in ["small", "expired"] {
+        text(at, &format!("topic create {topic} -p 1 -c segment.bytes=1MiB"), "");
+    }
+    text(at, "produce expired", &records);
+    for is_clean in [true, false] {
+        fill(disk);
+        if is_clean {
+            drop(node.stop())
+        } else {
+            drop(node)
+        }
+        fill(disk);
+        node = start();
+    }
+    text(at, "topic delete small", "");
+    fill(disk);
+    assert!(text(at, "consume expired --from-beginning -n 100", "") == records);
+    text(at, "config set topic expired retention.ms=1", "");
+    until("the node accepts records again", || {
+        Running::start(at, "produce expired --timeout 2s").finish(b"new\n").status.success()
+    });
+}
+
+#[test]
+fn many_small_partitions_take_little_more_space_than_their_records() {
+    let (dir, partitions) = (temporary(), 200);
+    let broker = Logged::start(serve(&[], dir.path(), &["--weir.shards=1"]));
+    let mut client = broker.client();
+    client.create("t", partitions);
+    let records = batch(1, 20_000);
+    let batches: Vec<(i32, &[u8])> = (0..partitions).map(|index| (index, &records[..])).collect();
+    let frame = client.produce_frame("t", 1, &batches);
+    client.send(&frame);
+    assert!(client.produced().unwrap().iter().all(|(_, error, _)| *error == 0));
+    let sizes = || {
+        let all = files(&dir.path().join("partitions")).into_iter();
+        all.filter_map(|path| path.metadata().ok()).map(|file| file.blocks() * 512).sum::<u64>()
+    };
+    let written = 20_000 * partitions as u64;
+    until("the records are in their segments", || sizes() >= written);
+    assert!(sizes() <= 3 * written, "{} bytes hold {written} bytes of records", sizes());
+    assert!(broker.metrics().contains("weir_directory_preallocated_bytes{"));
+}

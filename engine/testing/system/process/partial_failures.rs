@@ -1,0 +1,75 @@
+//! An admin command that fails in part exits with an error and changes nothing.
+
+use crate::common::Broker;
+use crate::produce_consume::{Running, failure, numbers, rows, text};
+use crate::three_nodes::ThreeNodes;
+use crate::tiered_broker::TieredBroker;
+
+fn committed(at: &str) -> Vec<i64> {
+    let offset = |row: &serde_json::Value| row["current_offset"].as_i64();
+    rows(at, "group describe g").iter().filter_map(offset).collect()
+}
+
+#[test]
+fn a_reset_whose_lookup_fails_in_the_object_store_commits_nothing() {
+    let mut broker = TieredBroker::with_topic();
+    let now = runtime::clock::unix_ms();
+    (0..40).for_each(|batch| _ = broker.write_at(now - 400_000 + batch * 10_000));
+    broker.await_eviction();
+    let at = &broker.process.address;
+    text(at, "group reset-offsets g --topic t --to-offset 150 --execute", "");
+    for (_, path) in broker.objects() {
+        std::fs::write(path, "unreadable").unwrap();
+    }
+    let reset = format!("group reset-offsets g --to-datetime {} --execute", now - 300_005);
+    let error = failure(at, &format!("{reset} --timeout 3s"), "");
+    assert!(error.contains("t-0") && error.contains("no offset was changed"), "{error}");
+    assert_eq!(committed(at), [150]);
+}
+
+#[test]
+fn a_partition_without_a_leader_fails_a_reset_and_is_named_by_a_description() {
+    let mut nodes = ThreeNodes::start(&["--offsets.topic.num.partitions=1"]);
+    let at = &nodes.brokers[0].clone();
+    text(at, "topic create spread -p 3 -r 1", "");
+    (0..3).for_each(|index| _ = text(at, &format!("produce spread -p {index}"), "a\nb\n"));
+    text(at, "group reset-offsets g --topic spread --to-offset 1 --execute", "");
+    nodes.kill(2);
+    text(at, "produce t --timeout 2m", "after the election\n");
+    for target in ["--to-earliest", "--to-latest", "--shift-by 1", "--to-datetime 1000"] {
+        let reset = format!("group reset-offsets g {target} --execute --timeout 2s");
+        assert!(!failure(at, &reset, "").is_empty());
+    }
+    let shown = Running::start(at, "group describe g").finish(b"");
+    assert!(String::from_utf8_lossy(&shown.stderr).contains("spread-"), "{shown:?}");
+    nodes.restart(2);
+    text(at, "consume spread --from-beginning -n 6 --timeout 2m", "");
+    assert_eq!(committed(at), [1, 1, 1]);
+}
+
+#[test]
+fn a_deletion_with_one_bad_name_deletes_nothing() {
+    let broker = Broker::start(&[]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1", "");
+    text(at, "group reset-offsets g --topic t --to-earliest --execute", "");
+    for command in ["topic delete t missing", "group delete g missing"] {
+        let error = failure(at, command, "");
+        assert!(error.contains("missing") && error.contains("nothing was changed"), "{error}");
+    }
+    assert_eq!(committed(at), [0]);
+}
+
+#[test]
+fn lag_includes_records_that_were_deleted_before_the_group_read_them() {
+    let broker = Broker::start(&[]);
+    let at = &broker.address;
+    text(at, "topic create t -p 1", "");
+    text(at, "produce t", &numbers(0..100));
+    text(at, "group reset-offsets g --topic t --to-offset 10 --execute", "");
+    text(at, "topic trim t -p 0 -o 100", "");
+    for command in ["group describe g", "group lag g"] {
+        let row = &rows(at, command)[0];
+        assert_eq!([&row["lag"], &row["deleted_unread"]], [90, 90], "{row}");
+    }
+}

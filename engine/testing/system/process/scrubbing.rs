@@ -1,0 +1,123 @@
+//! The scrubber finds a flipped bit that no client reads, and repairs it where another copy exists.
+
+use crate::cluster_health::health;
+use crate::monitoring::{page, sum};
+use crate::produce_consume::{Running, text};
+use crate::three_nodes::ThreeNodes;
+use crate::tiered_broker::{LATEST_TIERED, TieredBroker, directory_store, files, until};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+const OFTEN: &str = "weir.scrub.interval.ms=200";
+
+/// A bit on the disk that the test has flipped.
+struct Flipped {
+    path: PathBuf,
+    position: usize,
+    intact: u8,
+}
+
+impl Flipped {
+    /// Waits until a file with this extension contains the text, and flips one of its bits.
+    fn within(dir: &Path, extension: &str, text: &str) -> Self {
+        let find = |path: PathBuf| {
+            let bytes = std::fs::read(&path).ok()?;
+            let position = bytes.windows(text.len()).position(|one| one == text.as_bytes())?;
+            Some(Self { path, position, intact: bytes[position] })
+        };
+        let mut found = None;
+        until("the text is in a file", || {
+            let is_candidate = |path: &PathBuf| path.extension().is_some_and(|e| e == extension);
+            found = files(dir).into_iter().filter(is_candidate).find_map(find);
+            found.is_some()
+        });
+        let flipped = found.unwrap();
+        let file = std::fs::File::options().write(true).open(&flipped.path).unwrap();
+        file.write_all_at(&[flipped.intact ^ 1], flipped.position as u64).unwrap();
+        file.sync_all().unwrap();
+        flipped
+    }
+
+    fn is_repaired(&self) -> bool {
+        std::fs::read(&self.path).unwrap()[self.position] == self.intact
+    }
+}
+
+/// Flips a bit of the record at offset 45, which is in the batch of offsets 40 to 49.
+fn flip_record(broker: &TieredBroker) -> Flipped {
+    let value = String::from_utf8(broker.written[45].1.clone()).unwrap();
+    Flipped::within(&broker.dir.path().join("data/partitions"), "log", &value)
+}
+
+#[test]
+fn a_single_broker_reports_the_offsets_until_they_are_deleted() {
+    let mut broker = TieredBroker::start(|_| OFTEN.to_owned());
+    broker.create("t", "segment.bytes=8192").unwrap();
+    broker.write(20);
+    flip_record(&broker);
+    until("the finding", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
+    // The finding is known after a restart without another pass.
+    until("the finding is stored", || {
+        let stored = std::fs::read_to_string(broker.dir.path().join("data/scrub"));
+        stored.is_ok_and(|text| text.contains("corrupt"))
+    });
+    broker.restart(|_| String::new());
+    let at = &broker.process.address;
+    until("the state is loaded", || broker.metric("weir_scrub_corrupt_partitions") == 1.0);
+    let report = Running::start(at, "cluster health").finish(b"");
+    let table = String::from_utf8(report.stdout).unwrap();
+    assert!(!report.status.success() && table.contains("t-0 offsets 40 to 49"), "{table}");
+    text(at, "topic trim t -p 0 -o 60", "");
+    until("the finding is gone", || health(at).0 == Some(0));
+}
+
+#[test]
+fn a_local_segment_is_repaired_from_the_bucket() {
+    let mut broker = TieredBroker::start(|dir| format!("{} {OFTEN}", directory_store(dir)));
+    broker.create("t", "remote.storage.enable=true segment.bytes=8192").unwrap();
+    broker.write(30);
+    until("the upload", || broker.offset(LATEST_TIERED) >= 100);
+    let flipped = flip_record(&broker);
+    until("the repair", || flipped.is_repaired());
+    until("the finding is gone", || broker.metric("weir_scrub_corrupt_partitions") == 0.0);
+    assert_eq!(broker.metric("weir_scrub_corruptions_total"), 1.0);
+    broker.assert_reads_from(0);
+}
+
+#[test]
+fn a_restarted_pass_resumes_where_it_stopped() {
+    let mut broker = TieredBroker::start(|_| "weir.scrub.interval.ms=0".to_owned());
+    broker.create("t", "segment.bytes=8192").unwrap();
+    broker.write(600);
+    let stored = (broker.written.len() * 200) as f64;
+    let state = broker.dir.path().join("data/scrub");
+    broker.restart(|_| "weir.scrub.max.bytes.per.second=60000".to_owned());
+    until("a third of the pass", || broker.metric("weir_scrub_bytes_total") > stored / 3.0);
+    let earlier = std::fs::read(&state).ok();
+    until("the progress is stored", || std::fs::read(&state).ok() != earlier);
+    broker.restart(|_| String::new());
+    until("the end of the pass", || broker.metric("weir_scrub_passes_total") == 1.0);
+    let read = broker.metric("weir_scrub_bytes_total");
+    assert!(read < stored * 0.8, "{read} of {stored} bytes were read again");
+}
+
+#[test]
+fn each_of_three_nodes_repairs_its_replica_and_its_metadata_log() {
+    let nodes = ThreeNodes::start(&[&format!("--{OFTEN}"), "--log.segment.bytes=1048576"]);
+    let at = &nodes.brokers[0];
+    let record = |number: usize| format!("record {number} {}\n", "x".repeat(100_000));
+    let records: String = (0..30).map(record).collect();
+    text(at, "produce t", &records);
+    text(at, "topic create marked-topic -p 1 -r 1", "");
+    for index in 0..3 {
+        let metric = |name| sum(&page(nodes.metrics[index], "/metrics"), name);
+        let flipped = Flipped::within(&nodes.data(index).join("partitions"), "log", "record 3 ");
+        until("the repair of the replica", || flipped.is_repaired());
+        Flipped::within(&nodes.data(index).join("__cluster_metadata-0"), "log", "marked-topic");
+        until("the repair of the metadata", || metric("weir_scrub_metadata_repairs_total") > 0.0);
+        until("the finding is gone", || metric("weir_scrub_corrupt_partitions") == 0.0);
+        assert_eq!(metric("weir_scrub_corruptions_total"), 1.0);
+    }
+    until("the cluster is healthy", || health(at).0 == Some(0));
+    assert!(text(at, "consume t --from-beginning -n 30", "") == records);
+}

@@ -1,0 +1,62 @@
+//! A cluster of three combined nodes that a test can kill and restart. Node N is at index N - 1.
+
+use crate::common::logged::temporary;
+use crate::common::{free_port, weir};
+use crate::produce_consume::{Running, until};
+use runtime::fs::TemporaryDir;
+use std::path::PathBuf;
+use std::process::Stdio;
+
+pub(crate) struct ThreeNodes {
+    processes: [Running; 3],
+    pub(crate) brokers: [String; 3],
+    pub(crate) metrics: [u16; 3],
+    controllers: [String; 3],
+    settings: Vec<String>,
+    pub(crate) dir: TemporaryDir,
+}
+
+impl ThreeNodes {
+    /// Starts the nodes with these flags, and creates the topic `t` with a replica on each.
+    pub(crate) fn start(settings: &[&str]) -> Self {
+        let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let mut nodes = Self {
+            processes: [(); 3].map(|()| Running(None)),
+            brokers: addresses(),
+            metrics: [(); 3].map(|()| free_port()),
+            controllers: addresses(),
+            settings: settings.iter().map(|&one| one.to_owned()).collect(),
+            dir: temporary(),
+        };
+        (0..3).for_each(|index| nodes.restart(index));
+        until("three brokers have registered", || {
+            let create = "topic create t -p 1 -r 3 -c min.insync.replicas=2 --if-not-exists";
+            Running::start(&nodes.brokers.join(","), create).finish(b"").status.success()
+        });
+        nodes
+    }
+
+    pub(crate) fn data(&self, index: usize) -> PathBuf {
+        self.dir.path().join(index.to_string())
+    }
+
+    pub(crate) fn kill(&mut self, index: usize) {
+        self.processes[index] = Running(None);
+    }
+
+    pub(crate) fn restart(&mut self, index: usize) {
+        self.kill(index);
+        let (broker, controller) = (&self.brokers[index], &self.controllers[index]);
+        let mut command = weir(&[
+            "--process.roles=broker,controller",
+            &format!("--node.id={}", index + 1),
+            &format!("--controller.quorum.bootstrap.servers={}", self.controllers.join(",")),
+            &format!("--listeners={broker},CONTROLLER://{controller}"),
+            &format!("--log.dirs={}", self.data(index).display()),
+            &format!("--weir.metrics.listen=127.0.0.1:{}", self.metrics[index]),
+            "--weir.shards=1",
+        ]);
+        command.args(&self.settings).stdout(Stdio::null()).stderr(Stdio::null());
+        self.processes[index] = Running(Some(command.spawn().unwrap()));
+    }
+}
