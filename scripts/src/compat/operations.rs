@@ -6,7 +6,7 @@ use crate::tools::python;
 use std::path::Path;
 
 /// The commit of every release, oldest first.
-pub(crate) const RELEASES: [&str; 2] = ["7b6f476", "919a7f9"];
+pub(crate) const RELEASES: [&str; 3] = ["7b6f476", "919a7f9", "e4b4a877"];
 const PROGRAMS: [&str; 2] = ["weir", "loadgen"];
 
 /// Runs the procedures whose names contain `only`.

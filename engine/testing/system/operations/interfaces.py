@@ -1,4 +1,4 @@
-"""Lists the names in a release's interfaces: flags, JSON fields, metrics and API versions."""
+"""Lists the names in a release's interfaces: flags, JSON types, metrics and API versions."""
 
 import json
 import re
@@ -20,6 +20,12 @@ JSON_COMMANDS += [
     "cluster directories",
 ]
 LOAD = ["--rate", "1000", "--partitions", "2", "--duration", "2s", "--warmup", "1s"]
+SHORT = ["--partitions", "2", "--duration", "1s", "--warmup", "200ms"]
+RESULTS = {
+    "result.json": LOAD,
+    "sweep.json": ["sweep", "--vary", "acks=1,all", "--rate", "500", *SHORT],
+    "plan.json": ["plan", "--rate", "250", "--objective", "300ms", *SHORT],
+}
 
 
 def visible_aliases(text):
@@ -53,11 +59,15 @@ def accepts(program, words):
 
 
 def fields(value, path):
+    """Each path, and its type unless the value is null, which may become any type later."""
+    kinds = {bool: "boolean", int: "number", float: "number", str: "string"}
+    kind = (kinds | {list: "array", dict: "object"}).get(type(value))
+    names = {path, f"{path}: {kind}"} if kind else {path}
     if isinstance(value, list):
-        return {path}.union(*(fields(item, path) for item in value))
+        return names.union(*(fields(item, f"{path}[]") for item in value))
     if isinstance(value, dict):
-        return {path}.union(*(fields(item, f"{path}.{name}") for name, item in value.items()))
-    return {path}
+        return names.union(*(fields(item, f"{path}.{name}") for name, item in value.items()))
+    return names
 
 
 def admin_fields(site, program):
@@ -70,9 +80,14 @@ def admin_fields(site, program):
 
 
 def result_fields(loadgen, out):
-    subprocess.run([loadgen, *LOAD, "--output", out], check=False, capture_output=True, timeout=120)
-    (result,) = out.rglob("result.json")
-    return fields(json.loads(result.read_text()), "result.json")
+    names = set()
+    for file, line in RESULTS.items():
+        has_limit = file == "plan.json" and "plan --max-rate" in flags(loadgen, ("plan",))
+        line = [loadgen, *line, *["--max-rate", "2000"] * has_limit, "--output", out / file]
+        done = subprocess.run(line, check=False, capture_output=True, text=True, timeout=300)
+        assert (out / file / file).exists(), f"{line}: {done.stderr}"
+        names |= fields(json.loads((out / file / file).read_text()), file)
+    return names
 
 
 def metrics(address):

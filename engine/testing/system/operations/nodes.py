@@ -49,6 +49,7 @@ class Node:
         self.data, self.log = top / f"data-{node_id}", top / f"node-{node_id}.log"
         self.memory = Path("/dev/shm") / f"{top.name}-{node_id}"
         self.memory.mkdir()
+        self.memory_setting = str(self.memory)
         self.log.touch()
         self.program, self.launcher, self.extra, self.log_start = WEIR, [], [], 0
         self.move()
@@ -61,7 +62,7 @@ class Node:
         self.log_start = self.log.stat().st_size
         line = [*self.launcher, self.program, "serve", *self.args, *SMALL, *self.extra]
         if "7b6f476" not in self.program:
-            line += ["--weir.tail.shared", str(self.memory)]
+            line += ["--weir.tail.shared", self.memory_setting]
         with self.log.open("ab") as log:
             # The kernel kills the node if this script dies.
             line = ["setpriv", "--pdeathsig", "KILL", *line]

@@ -7,15 +7,17 @@ from functools import partial
 from pathlib import Path
 
 import interfaces
+import released_inputs
 from dataset import Dataset, committed
 from manual import follow, start_three
 from nodes import TOP, WEIR, free_port, until
 from procedures import lose_a_disk
+from rollback import rollback
 from runner import main
 
 RELEASES = Path(os.environ.get("RELEASES", TOP / "target/releases"))
 LOADGEN = str(Path(WEIR).with_name("loadgen"))
-FIRST, WITH_CLUSTERS = "7b6f476", "919a7f9"
+FIRST, WITH_CLUSTERS, WITH_HANDOVERS = "7b6f476", "919a7f9", "e4b4a877"
 AUTHORIZER = ["--authorizer.class.name", "StandardAuthorizer", "--super.users", "User:ANONYMOUS"]
 
 
@@ -75,11 +77,11 @@ def standalone(release, ending, site):
     lose_a_disk(site, data, 1)
 
 
-def rolling_upgrade(site):
-    use(site, WITH_CLUSTERS)
+def rolling_upgrade(release, site):
+    use(site, release)
     start_three(site)
     data = Dataset(site.servers(), open_transactions=True)
-    check_security = add_security(site, WITH_CLUSTERS)
+    check_security = add_security(site, release)
 
     def upgrade_under_load(node):
         data.append(site.servers(), "orders", [(n, None, b"mixed releases") for n in range(3)])
@@ -148,8 +150,16 @@ def write_fixture(release, site):
     assert data.open
 
 
-SCENARIOS = {"rolling_upgrade": rolling_upgrade, "stranded_offsets": stranded_offsets_return}
-for commit in (FIRST, WITH_CLUSTERS):
+SCENARIOS = {"stranded_offsets": stranded_offsets_return}
+for commit in (WITH_CLUSTERS, WITH_HANDOVERS):
+    SCENARIOS[f"rolling_upgrade_{commit}"] = partial(rolling_upgrade, commit)
+    for role in ("standalone", "member"):
+        SCENARIOS[f"rollback_of_{role}_to_{commit}"] = partial(
+            rollback, RELEASES / commit, role, commit == WITH_HANDOVERS
+        )
+for commit in (FIRST, WITH_CLUSTERS, WITH_HANDOVERS):
+    for replay in released_inputs.REPLAYS:
+        SCENARIOS[f"{replay.__name__}_of_{commit}"] = partial(replay, RELEASES / commit)
     SCENARIOS[f"stopped_{commit}"] = partial(standalone, commit, "stop")
     SCENARIOS[f"killed_{commit}"] = partial(standalone, commit, "kill")
     SCENARIOS[f"names_of_{commit}"] = partial(names_remain, commit)

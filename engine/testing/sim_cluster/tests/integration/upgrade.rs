@@ -236,7 +236,7 @@ fn upgrade(seed: u64, files: &Files) -> u64 {
 
 #[test]
 fn the_data_of_every_release_survives_interrupted_upgrades() {
-    for (release, seeds) in [("7b6f476", 60), ("919a7f9", 6)] {
+    for (release, seeds) in [("7b6f476", 60), ("919a7f9", 6), ("e4b4a877", 6)] {
         let files = unpack(release);
         let add = |sum: &mut u64, interrupted: &u64| *sum += interrupted;
         let (interrupted, enough) = run_seeds("cluster", seeds, |seed| upgrade(seed, &files), add);
