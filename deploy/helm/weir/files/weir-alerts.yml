@@ -157,11 +157,33 @@ groups:
           increase(weir_refilled_bytes_total[1h]) > 0
           or
           (weir_refilled_bytes_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)
+          or
+          increase(weir_scrub_corruptions_total[1h]) > 0
+          or
+          increase(weir_scrub_metadata_repairs_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} repaired corrupt data from another replica."
+          summary: "Node {{ $labels.instance }} of {{ $labels.job }} found corrupt data on its disk."
           runbook_url: docs/operations/alerts.md#weircorruptdata
+
+      - alert: WeirCorruptDataUnrepaired
+        expr: weir_scrub_corrupt_partitions > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} cannot repair corrupt batches in {{ $value }} partitions."
+          runbook_url: docs/operations/alerts.md#weircorruptdataunrepaired
+
+      - alert: WeirScrubOverdue
+        expr: weir_scrub_age_seconds > 2 * weir_scrub_interval_seconds
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.instance }} of {{ $labels.job }} last verified all its data {{ $value | humanizeDuration }} ago."
+          runbook_url: docs/operations/alerts.md#weirscruboverdue
 
   - name: weir-tiered-storage
     rules:

@@ -47,6 +47,13 @@ def repaired(values):
     return {f"weir_refilled_bytes_total{{{A}}}": values}
 
 
+def scrubbed(days_ago):
+    return {
+        f"weir_scrub_age_seconds{{{A}}}": f"{days_ago * 86400}x{MINUTES}",
+        f"weir_scrub_interval_seconds{{{A}}}": f"{7 * 86400}x{MINUTES}",
+    }
+
+
 def uploads(failed):
     """100 uploads a minute."""
     return {
@@ -90,6 +97,18 @@ CASES = {
         "WeirCorruptData",
     ),
     "an old repair and a new Prometheus": (STARTED_LONG_AGO | repaired("_x100 4096x20"), None),
+    "a corrupt index": ({f"weir_scrub_corruptions_total{{{A}}}": "0x99 1x20"}, "WeirCorruptData"),
+    "a corrupt metadata log": (
+        {f"weir_scrub_metadata_repairs_total{{{A}}}": "0x99 1x20"},
+        "WeirCorruptData",
+    ),
+    "a finding remains": (
+        {f"weir_scrub_corrupt_partitions{{{A}}}": ONE},
+        "WeirCorruptDataUnrepaired",
+    ),
+    "a repair is in progress": ({f"weir_scrub_corrupt_partitions{{{A}}}": "0x117 1x2"}, None),
+    "a scrub takes most of its interval": (scrubbed(13), None),
+    "no scrub completes": (scrubbed(15), "WeirScrubOverdue"),
     "2% of fetches fail": (
         requests("Fetch", "KAFKA_STORAGE_ERROR", rising(20)),
         "WeirRequestsFailing",
