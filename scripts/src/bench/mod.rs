@@ -19,6 +19,7 @@ pub(crate) mod restart;
 pub(crate) mod results;
 pub(crate) mod scenarios;
 pub(crate) mod scrape_cost;
+pub(crate) mod scrub_cost;
 pub(crate) mod shards;
 pub(crate) mod sink;
 pub(crate) mod small_batches;

@@ -15,6 +15,7 @@ use crate::bench::rdkafka_performance;
 use crate::bench::replication;
 use crate::bench::restart;
 use crate::bench::scrape_cost;
+use crate::bench::scrub_cost;
 use crate::bench::shards;
 use crate::bench::sink;
 use crate::bench::small_batches;
@@ -64,7 +65,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu tiered";
+                         tansu tiered scrub";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -111,6 +112,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "backends" => backends::run(rounds),
         "many" => partition_count::run(rounds),
         "metrics" => scrape_cost::run(rounds),
+        "scrub" => scrub_cost::run(rounds),
         "quotas" => quotas::run(rounds, options.trial),
         "tiered" => tiered::scenario::run(rounds, options.trial),
         "tail" => fetch_cost::run(rounds),
