@@ -352,6 +352,11 @@ impl Connection {
         receive_frame(&self.socket, buffer, &mut self.pool).await
     }
 
+    /// Keeps the memory of large responses for the next ones, as a consumer with a backlog needs.
+    pub fn reuse_large_buffers(&mut self) {
+        self.pool.reuse_oversized();
+    }
+
     /// The receiving half, for a task of its own. Nothing can be asked afterwards.
     ///
     /// # Panics
@@ -381,7 +386,7 @@ pub async fn receive_frame(
         {
             return Ok(buffer.take(total).slice(4..total));
         }
-        buffer.make_room(wanted.unwrap_or(0), pool);
+        buffer.make_room_for_all(wanted.unwrap_or(0), pool);
         match socket.receive(buffer, wanted.unwrap_or(0)).await {
             Ok(0) => return Err(CLOSED.to_owned()),
             Ok(_) => {}

@@ -10,6 +10,8 @@ const LARGE_FRAME_BYTES: usize = 128 * 1024;
 const SMALL_CHUNK_BYTES: usize = 16 * 1024;
 /// Small chunks that are kept for whoever comes next.
 const SMALL_SPARE_MAX: usize = 64;
+/// A client processes one response while it receives the next.
+const OVERSIZED_SPARE_MAX: usize = 2;
 /// Who receives so much at once, or in one frame, sends in bulk: in large chunks,
 const BULK_BYTES: usize = SMALL_CHUNK_BYTES / 2;
 /// until it received less so many times in a row.
@@ -23,6 +25,8 @@ pub struct ReceivePool {
     large_spare_max: usize,
     /// So many large chunks at least were spare all the time since `trim`.
     large_unused: usize,
+    /// The chunks of frames that exceed a large chunk, if they are reused.
+    oversized: Option<ChunkPool>,
 }
 
 impl ReceivePool {
@@ -38,7 +42,22 @@ impl ReceivePool {
             large: ChunkPool::new(large_bytes, usize::MAX, 0),
             large_spare_max,
             large_unused: 0,
+            oversized: None,
         }
+    }
+
+    /// Keeps the chunks of `make_room_for_all`, for a client that receives many such frames.
+    pub fn reuse_oversized(&mut self) {
+        self.oversized.get_or_insert_with(|| ChunkPool::new(ALIGNMENT, usize::MAX, 0));
+    }
+
+    fn take_oversized(&mut self, bytes: usize) -> ChunkWriter {
+        let Some(pool) = &mut self.oversized else { return ChunkWriter::with_capacity(bytes) };
+        if pool.chunk_bytes() < bytes {
+            *pool =
+                ChunkPool::new(bytes.next_power_of_two().min(1 << 30).max(bytes), usize::MAX, 0);
+        }
+        pool.take_or_grow()
     }
 
     /// Gives to the system the large chunks that nobody has needed since this was called last: after a busy time
@@ -59,10 +78,11 @@ impl ReceivePool {
     }
 
     fn retire(&mut self, writer: ChunkWriter) {
-        let (pool, spare_max) = if writer.capacity() == SMALL_CHUNK_BYTES {
-            (&mut self.small, SMALL_SPARE_MAX)
-        } else {
-            (&mut self.large, self.large_spare_max)
+        let is_oversized = writer.capacity() > self.large.chunk_bytes().next_multiple_of(ALIGNMENT);
+        let (pool, spare_max) = match &mut self.oversized {
+            _ if writer.capacity() == SMALL_CHUNK_BYTES => (&mut self.small, SMALL_SPARE_MAX),
+            Some(oversized) if is_oversized => (oversized, OVERSIZED_SPARE_MAX),
+            _ => (&mut self.large, self.large_spare_max),
         };
         pool.retire(writer);
         while pool.spare() > spare_max && pool.release_one() {}
@@ -137,13 +157,18 @@ impl ReceiveBuffer {
             spare >= missing.max(writer.capacity() / 2)
                 && (is_bulk || writer.capacity() == SMALL_CHUNK_BYTES)
         } else {
-            // Either the frame fits, or what is here can at least double before it is copied.
-            spare >= missing || spare >= pending.max(ALIGNMENT)
+            // A large chunk that the frame has to itself is filled before it is doubled, so the
+            // copies add up to less than twice the frame.
+            let is_own = self.taken == 0 && writer.capacity() >= pool.large.chunk_bytes();
+            spare >= missing || spare >= pending.max(ALIGNMENT) || is_own && spare > 0
         };
         if roomy {
             return;
         }
-        let wanted = frame_bytes.max(pending + 1).min((pending * 2).max(pool.large.chunk_bytes()));
+        let doubled = (pending * 2).max(pool.large.chunk_bytes());
+        let is_unannounced = frame_bytes <= pending && pending >= pool.large.chunk_bytes();
+        let wanted =
+            if is_unannounced { doubled } else { frame_bytes.max(pending + 1).min(doubled) };
         let mut next = if wanted > pool.large.chunk_bytes() {
             ChunkWriter::with_capacity(wanted)
         } else if is_bulk {
@@ -155,6 +180,17 @@ impl ReceiveBuffer {
         let old = self.writer.replace(next).expect("not receiving");
         pool.retire(old);
         self.taken = 0;
+    }
+
+    /// As `make_room`, for a response: the caller trusts the announced size, so a large frame gets
+    /// its whole chunk at once and is never copied again.
+    pub fn make_room_for_all(&mut self, frame_bytes: usize, pool: &mut ReceivePool) {
+        let writer = self.writer.as_ref().expect("not receiving");
+        if frame_bytes > pool.large.chunk_bytes() && writer.capacity() - self.taken < frame_bytes {
+            let next = pool.take_oversized(frame_bytes);
+            return self.continue_in(next, pool);
+        }
+        self.make_room(frame_bytes, pool);
     }
 
     /// Continues in the caller's empty chunk, so that a large frame arrives where it will be kept.
@@ -240,6 +276,45 @@ mod tests {
             assert!(capacity <= LARGE + received * 3, "{capacity} {received}");
         }
         assert_eq!(&*buffer.take(frame), &pattern(0, frame));
+    }
+
+    /// Receives a frame in small pieces, and returns the bytes that were copied to other chunks.
+    fn copied_bytes(frame: usize, mut make_room: impl FnMut(&mut ReceiveBuffer)) -> usize {
+        let mut buffer = ReceiveBuffer::new(&mut ReceivePool::new(LARGE, 4));
+        let (mut received, mut copied) = (0, 0);
+        while received < frame {
+            let before = buffer.bytes().as_ptr();
+            make_room(&mut buffer);
+            copied += if buffer.bytes().as_ptr() == before { 0 } else { received };
+            received += receive(&mut buffer, &pattern(received, 1400.min(frame - received)));
+        }
+        assert_eq!(&*buffer.take(frame), &pattern(0, frame));
+        copied
+    }
+
+    #[test]
+    fn a_large_frame_in_small_pieces_is_copied_in_linear_time() {
+        let mut pool = ReceivePool::new(LARGE, 4);
+        for frame in [100_000, 1_100_000, 3_000_000] {
+            for announced in [frame, 0] {
+                let copied = copied_bytes(frame, |buffer| buffer.make_room(announced, &mut pool));
+                assert!(copied < 2 * frame, "{copied} bytes were copied for {frame}");
+            }
+            assert_eq!(copied_bytes(frame, |buffer| buffer.make_room_for_all(frame, &mut pool)), 0);
+        }
+    }
+
+    #[test]
+    fn a_client_reuses_the_chunks_of_oversized_frames() {
+        let mut pool = ReceivePool::new(LARGE, 4);
+        pool.reuse_oversized();
+        let mut buffer = ReceiveBuffer::new(&mut pool);
+        for frame in (0..20).map(|number| 900_000 + number * 1000) {
+            buffer.make_room_for_all(frame, &mut pool);
+            assert_eq!(receive(&mut buffer, &pattern(0, frame)), frame);
+            drop(buffer.take(frame));
+        }
+        assert!(pool.oversized.unwrap().bytes_made() <= 2 << 20);
     }
 
     #[test]
