@@ -4,3 +4,4 @@
 
 pub mod inspect;
 pub mod repair;
+mod segment_check;

@@ -16,6 +16,7 @@ use crate::log::recovery::{Walk, walk};
 use crate::log::segment::LogSegment;
 use crate::log::segment_files::{SegmentFiles, UNFINISHED};
 use crate::log::tail_cache::TailCache;
+use crate::tools::segment_check::SegmentCheck;
 use model::{BatchFilter, LeaderEpoch, LogSettings, Offset, TopicPartition};
 use runtime::buffer::ChunkWriter;
 use runtime::file::{File, OpenOptions};
@@ -88,17 +89,24 @@ pub async fn examine(
         let notes = found.notes_of(partition);
         let dir = root.join(partition.to_string());
         examined.partitions += 1;
-        if let Some(finding) = examine_partition(partition, &dir, &notes, &mut examined).await? {
+        if let Some(finding) =
+            examine_partition(partition, &dir, (&notes, synced(&notes)), &mut examined).await?
+        {
             examined.findings.push(finding);
         }
     }
     Ok((examined, found))
 }
 
+/// The offset below which the segments, and the epochs that describe them, were fsynced.
+fn synced(notes: &PartitionNotes) -> Offset {
+    notes.synced.map_or(Offset::ZERO, |synced| synced.offset)
+}
+
 async fn examine_partition(
     partition: TopicPartition,
     dir: &Path,
-    notes: &PartitionNotes,
+    (notes, synced_below): (&PartitionNotes, Offset),
     examined: &mut Examined,
 ) -> Result<Option<Finding>, StorageError> {
     let known_below = notes.durable();
@@ -106,13 +114,10 @@ async fn examine_partition(
     let files = files_of(dir)?;
     let bases = files.bases.clone();
     let mut next = bases.first().copied().unwrap_or_default();
-    let mut epoch = LeaderEpoch(i32::MIN);
-    let (mut unreadable, mut scratch) = (None, Vec::new());
+    let mut check = SegmentCheck::new(dir, log_start, synced_below).await;
     for (number, &base) in bases.iter().enumerate() {
         let segment = LogSegment::of(&files, base);
         let path = segment.log_path(dir);
-        let file = File::open(&path, OpenOptions::default());
-        let file = file.map_err(|error| StorageError::of(&path, "open", &error))?;
         let finding = |position: u32, keeps: Offset, what| {
             // Of a compacted segment, whose name says where it ends, nothing is kept.
             let whole = segment.compacted.is_some();
@@ -131,17 +136,7 @@ async fn examine_partition(
         if base != next {
             return Ok(Some(finding(0, next, "the previous segment ends at another offset")));
         }
-        let gaps = segment.compacted.is_some();
-        let plan = Walk { from: 0, offset: base, to: u64::MAX, check_crc: true, epoch, gaps };
-        let walked = walk(&path, &file, plan, |batch, _| {
-            epoch = batch.leader_epoch();
-            if !batch.is_readable(&mut scratch) {
-                let first = batch.base_offset();
-                let found = unreadable.get_or_insert(Unreadable { partition, first, batches: 0 });
-                found.batches += 1;
-            }
-        });
-        let walked = walked.await?;
+        let walked = check.walk(dir, &segment).await?;
         examined.segments += 1;
         examined.bytes += u64::from(walked.end);
         next = walked.log_end;
@@ -161,7 +156,8 @@ async fn examine_partition(
             }
         }
     }
-    examined.unreadable.extend(unreadable);
+    let unreadable = |(first, batches)| Unreadable { partition, first, batches };
+    examined.unreadable.extend(check.unreadable.map(unreadable));
     Ok(of_all_segments(partition, dir, notes, next, bases.is_empty()))
 }
 
@@ -248,7 +244,9 @@ pub async fn mend(
                 let dir = home.partition_path(partition);
                 let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare.clone() };
                 let mut ignored = Examined::default();
-                let again = examine_partition(partition, &dir, &known, &mut ignored).await?;
+                let again =
+                    examine_partition(partition, &dir, (&known, synced(notes)), &mut ignored)
+                        .await?;
                 if let Some((base, position)) = again.and_then(|finding| finding.cut) {
                     kept.push(quarantine(data_dir, &dir, partition, base, position).await?);
                 }

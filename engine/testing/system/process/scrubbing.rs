@@ -71,6 +71,44 @@ fn a_single_broker_reports_the_offsets_until_they_are_deleted() {
     until("the finding is gone", || health(at).0 == Some(0));
 }
 
+/// The exit code and the output of `weir repair` with these flags.
+fn repair(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
+    let mut command = testkit::Command::new(env!("CARGO_BIN_EXE_weir"));
+    let output = command.arg("repair").arg(dir.join("data")).args(flags).output().unwrap();
+    (output.status.code(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn repair_ignores_corruption_in_deleted_records() {
+    let mut broker = TieredBroker::start(|_| String::new());
+    broker.create("t", "").unwrap();
+    broker.write(20);
+    broker.restart(|_| String::new());
+    flip_record(&broker);
+    text(&broker.process.address, "topic trim t -p 0 -o 50", "");
+    broker.process.stop();
+    let (code, output) = repair(broker.dir.path(), &["--truncate"]);
+    assert!(code == Some(0) && !output.contains("t-0"), "{output}");
+}
+
+#[test]
+fn repair_finds_a_flipped_leader_epoch_in_the_last_batch() {
+    let mut broker = TieredBroker::start(|_| String::new());
+    broker.create("t", "").unwrap();
+    broker.write(5);
+    broker.process.stop();
+    let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
+    let path = files(&broker.dir.path().join("data/partitions")).into_iter().find(is_log).unwrap();
+    let mut bytes = std::fs::read(&path).unwrap();
+    let batch_bytes = model::RecordBatch::total_bytes(&bytes).unwrap();
+    bytes[4 * batch_bytes + 14] ^= 1;
+    std::fs::write(&path, bytes).unwrap();
+    let (code, output) = repair(broker.dir.path(), &[]);
+    assert!(code == Some(3) && output.contains("intact below offset 40"), "{output}");
+    repair(broker.dir.path(), &["--truncate"]);
+    assert_eq!(repair(broker.dir.path(), &[]).0, Some(0));
+}
+
 #[test]
 fn a_local_segment_is_repaired_from_the_bucket() {
     let mut broker = TieredBroker::start(|dir| format!("{} {OFTEN}", directory_store(dir)));
