@@ -215,6 +215,9 @@ async fn described(
     };
     let response: DescribeConfigsResponse = match broker_address(cluster, kind, name) {
         Some(address) => cluster.ask_at(&address, &request).await?,
+        None if kind == Kind::Broker && name.parse::<i32>().is_ok() => {
+            return Err(format!("broker {name} does not exist or is fenced"));
+        }
         None => cluster.ask(&request).await?,
     };
     response.results.into_iter().next().ok_or_else(|| "the broker returned no result".to_owned())

@@ -155,9 +155,10 @@ async fn run_on_cluster(admin: Admin, place: &Where, format: Format) -> Result<(
     let done = timer::before(deadline, dispatch(&mut cluster, admin, format)).await;
     done.unwrap_or_else(|| {
         Err(format!(
-            "the command did not finish within {:?} (--timeout); a change that it has requested \
-             may still take effect",
-            settings.timeout()
+            "the command did not finish within {:?} (--timeout) and last waited for {}; if it \
+             changes something, the change may still take effect",
+            settings.timeout(),
+            cluster.last_address()
         ))
     })
 }

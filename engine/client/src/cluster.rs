@@ -42,6 +42,7 @@ pub struct Cluster {
     servers: String,
     settings: Settings,
     connections: BTreeMap<String, Connection>,
+    last_address: String,
     nodes: Vec<Node>,
     controller: i32,
     /// The broker that receives the requests that any broker can serve, until one of them fails.
@@ -78,6 +79,7 @@ impl Cluster {
             servers: servers.to_owned(),
             settings: settings.clone(),
             connections: BTreeMap::new(),
+            last_address: String::new(),
             nodes: Vec::new(),
             controller: -1,
             preferred: None,
@@ -153,6 +155,7 @@ impl Cluster {
         address: &str,
         call: impl AsyncFnOnce(&mut Connection) -> Result<T, String>,
     ) -> Result<T, String> {
+        address.clone_into(&mut self.last_address);
         let preferred = self.preferred.take_if(|preferred| preferred == address);
         self.connection(address).await?;
         let mut connection = self.connections.remove(address).expect("connected above");
@@ -215,6 +218,12 @@ impl Cluster {
         request: &Q,
     ) -> Result<A, String> {
         self.request_within(address, request, self.settings.timeout()).await
+    }
+
+    /// The address to which the last request went.
+    #[must_use]
+    pub fn last_address(&self) -> &str {
+        if self.last_address.is_empty() { &self.servers } else { &self.last_address }
     }
 
     /// As `ask_at`, with another time limit.

@@ -1,9 +1,9 @@
 //! The data directories of brokers: what is in each, and moves between those of one broker.
 
-use super::known::tell;
+use super::known::{registered, tell};
 use super::progress::Progress;
 use crate::failures::{all_fine, refused};
-use crate::view::{Format, View, print_line};
+use crate::view::{Format, View, print_line, warn};
 use clap::Args;
 use client::Cluster;
 use runtime::clock;
@@ -81,6 +81,14 @@ pub(super) async fn list(cluster: &mut Cluster, format: Format) -> Result<(), St
         }
     }
     view.show(format);
+    match registered(cluster).await {
+        Ok((_, brokers)) => {
+            failures.extend(brokers.iter().filter(|one| one.is_fenced).map(|one| {
+                format!("broker {} is fenced, so its directories are not listed", one.broker_id)
+            }))
+        }
+        Err(why) => warn(&format!("the list may lack fenced brokers: {why}")),
+    }
     all_fine(failures)
 }
 

@@ -51,6 +51,12 @@ impl Reserve {
         self.is_disk_full.load(Ordering::Relaxed)
     }
 
+    /// As `is_disk_full`, but also if no append has failed yet and less than the smallest reserve is free.
+    #[must_use]
+    pub fn is_full_now(&self) -> bool {
+        self.is_disk_full() || self.sizes().is_ok_and(|(_, free)| free < BYTES_MIN)
+    }
+
     /// Clears `is_disk_full` once twice the size of the reserve is free. Returns whether it did.
     pub fn look_for_space(&self) -> bool {
         let has_room = || self.sizes().is_ok_and(|(bytes, free)| free >= 2 * bytes);

@@ -40,6 +40,7 @@ fn a_partition_without_a_leader_fails_a_reset_and_is_named_by_a_description() {
         let reset = format!("group reset-offsets g {target} --execute --timeout 2s");
         assert!(!failure(at, &reset, "").is_empty());
     }
+    assert!(failure(at, "cluster directories", "").contains("broker 3"));
     let shown = Running::start(at, "group describe g").finish(b"");
     assert!(String::from_utf8_lossy(&shown.stderr).contains("spread-"), "{shown:?}");
     nodes.restart(2);

@@ -19,7 +19,7 @@ pub(super) fn put(node: &Node, out: &mut String) {
         node.dirs.iter().for_each(|dir| put_sample(out, name, &dir.path, value(dir)));
     };
     put_each("weir_directory_preallocated_bytes", &|dir| dir.reserve.preallocation().bytes());
-    put_each("weir_directory_full", &|dir| dir.reserve.is_disk_full().into());
+    put_each("weir_directory_full", &|dir| dir.reserve.is_full_now().into());
 }
 
 fn put_sample(out: &mut String, name: &str, dir: &Path, value: impl Display) {
