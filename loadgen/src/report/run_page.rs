@@ -89,6 +89,7 @@ fn latency(result: &RunResult, body: &mut String) {
         ("service time", &latency.service, has_acks),
         ("backpressure", &latency.held_back, latency.held_back.count > 0),
         ("generator delay", &latency.generator_lateness, true),
+        ("consumer delay", &latency.consumer_lateness, latency.consumer_lateness.count > 0),
         ("warm-up, produce", &latency.warmup_produce, has_acks),
         ("warm-up, end-to-end", &latency.warmup_end_to_end, true),
     ]

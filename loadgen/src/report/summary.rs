@@ -1,7 +1,7 @@
 //! The first screen of every report: the cluster, the load, the verdict and the findings behind it.
 
 use crate::numbers::{counted, thousands};
-use crate::verdict::outcome::NOT_DRAINED;
+use crate::verdict::outcome::{NOT_DRAINED, OWN_LIMIT, RATE_NOT_REACHED};
 use crate::verdict::result::{FaultFound, Objective, Outcome, Product, RunResult, ThrottleFound};
 
 /// Metadata is polled five times in this period, so a longer gap means that no broker responded.
@@ -155,6 +155,8 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
     let circumstances = (throttling("produce", result.throttle.produce).into_iter())
         .chain(throttling("fetch", result.throttle.fetch))
         .chain(quota_limit(result))
+        .chain(own_limit(result))
+        .chain(spoiled(result))
         .chain(skipped(result))
         .chain(backlog(result))
         .chain(cold_reads(result))
@@ -201,6 +203,9 @@ fn shortfall(result: &RunResult) -> Option<String> {
     } else {
         String::new()
     };
+    if !result.invalid.iter().any(|reason| reason.starts_with(RATE_NOT_REACHED)) {
+        return Some(advice.trim_start().to_owned()).filter(|text| !text.is_empty());
+    }
     Some(format!(
         "The cluster acknowledged {} of the {} records/s offered ({:.1} %), so the latencies include \
          a growing queue.{advice}",
@@ -234,6 +239,27 @@ fn quota_limit(result: &RunResult) -> Option<String> {
     let text = "A quota limited this run, not the cluster's capacity. Raise the quota of this user \
                 or client ID to measure the capacity.";
     result.is_limited_by_quota().then(|| text.to_owned())
+}
+
+/// A limit of loadgen that does not invalidate the run, because it had no schedule to keep.
+fn own_limit(result: &RunResult) -> Option<String> {
+    let why = result.notes.iter().find_map(|note| note.strip_prefix(OWN_LIMIT))?;
+    Some(format!("loadgen limited this run, so the cluster may be faster{why}."))
+}
+
+fn spoiled(result: &RunResult) -> Option<String> {
+    let latency = &result.latency;
+    let lists = [("produce", &latency.produce), ("end-to-end", &latency.end_to_end)].into_iter();
+    let lists = lists.filter(|(_, found)| !found.spoiled.is_empty() && result.is_result());
+    let lists: Vec<_> =
+        lists.map(|(name, found)| format!("{name} {}", found.spoiled.join(", "))).collect();
+    (!lists.is_empty()).then(|| {
+        format!(
+            "loadgen's own delay is more than half of these latencies, so they are upper bounds \
+             (<=): {}.",
+            lists.join("; ")
+        )
+    })
 }
 
 fn skipped(result: &RunResult) -> Option<String> {
@@ -367,7 +393,6 @@ fn fault_line(fault: &FaultFound, has_acks: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::outcome::RATE_NOT_REACHED;
 
     fn texts(result: &RunResult) -> String {
         findings(result).into_iter().map(|finding| finding.text + "\n").collect()

@@ -101,17 +101,18 @@ fn heading(result: &RunResult, line: &mut dyn FnMut(String)) {
 fn throughput(result: &RunResult, line: &mut dyn FnMut(String)) {
     let through = &result.throughput;
     line("throughput        records      records/s       MB/s".to_owned());
-    let mut row = |name: &str, records: u64| {
-        let per_s = records as f64 / result.measured_s;
+    let mut row = |name: &str, records: u64, per_s: Option<f64>| {
+        let per_s = per_s.unwrap_or(records as f64 / result.measured_s);
         let mb_per_s = per_s * through.record_bytes / 1e6;
         line(format!("  {name:<12} {records:>11} {per_s:>14.0} {mb_per_s:>10.2}"));
     };
-    row("offered", through.offered_records);
-    row("sent", through.sent_records);
+    row("offered", through.offered_records, None);
+    row("sent", through.sent_records, through.sent_per_s);
     if result.option("acks") != "0" {
-        row("acknowledged", through.acknowledged_records);
+        row("acknowledged", through.acknowledged_records, Some(through.acknowledged_per_s));
     }
-    row("consumed", through.consumed_records);
+    row("consumed", through.consumed_records, Some(through.consumed_per_s));
+    line("  Rates count what happened during the measurement; records include the drain.".into());
     line(format!("  schedule met {:.2} %", through.schedule_met * 100.0));
     if result.open_loop && through.schedule_met < KEPT_UP {
         line(format!(
@@ -149,6 +150,7 @@ fn latencies(result: &RunResult, line: &mut dyn FnMut(String)) {
         has_acks.then_some(("service time", &found.service)),
         (found.held_back.count > 0).then_some(("backpressure", &found.held_back)),
         Some(("generator delay", &found.generator_lateness)),
+        (found.consumer_lateness.count > 0).then_some(("consumer delay", &found.consumer_lateness)),
     ];
     latency_table("latency (ms)", &rows.into_iter().flatten().collect::<Vec<_>>(), line);
     line(

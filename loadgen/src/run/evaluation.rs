@@ -1,12 +1,14 @@
 //! Builds a run's result from the workers' measurements, and chooses its exit status.
 
 use crate::exit::ExitStatus;
+use crate::options::args::Args;
 use crate::run::environment;
+use crate::run::limits::{self, Evidence, Limited};
 pub(crate) use crate::run::measurements::{AbortReason, Measurements, ReadAgain};
 use crate::run::measurements::{Consumed, merge_consumers, merge_producers};
 use crate::run::monitor::UsageSpan;
 use crate::run::outages;
-use crate::run::validity::{bottleneck, doubts};
+use crate::run::validity::{self, bottleneck, doubts};
 use crate::run::verification::verify;
 use crate::verdict::error_codes;
 use crate::verdict::result::{
@@ -15,6 +17,7 @@ use crate::verdict::result::{
 };
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::throttle::Throttled;
+use std::collections::BTreeMap;
 
 /// The longest time without an acknowledgement after each fault, of any one partition, and when the rate was back.
 fn outages(found: &mut Measurements<'_>) {
@@ -42,6 +45,7 @@ fn throughput(
         Some(_) => produced.acked_in_window.min(offered),
         None => produced.acked_in_window,
     };
+    let met = validity::schedule_met(found, produced);
     let record_bytes = match produced.sent {
         0 => produced.raw_bytes as f64 / produced.batch_records.max(1) as f64,
         sent => produced.sent_bytes as f64 / sent as f64,
@@ -52,15 +56,16 @@ fn throughput(
         acknowledged_records: produced.acked,
         consumed_records: consumed.total.consumed,
         acknowledged_per_s: goodput as f64 / seconds,
-        queue_growth_per_s: offered.saturating_sub(goodput) as f64 / seconds,
+        sent_per_s: Some(produced.sent_in_window as f64 / seconds),
+        queue_growth_per_s: offered as f64 * (1.0 - met) / seconds,
         consumed_per_s: consumed.total.consumed_in_window as f64 / seconds,
         record_bytes,
-        schedule_met: goodput as f64 / offered.max(1) as f64,
+        schedule_met: met,
     }
 }
 
 fn latencies(produced: &ProducerOutcome, consumed: &Consumed) -> Latencies {
-    Latencies {
+    let mut latency = Latencies {
         produce: LatencyFound::of(&produced.ack),
         end_to_end: LatencyFound::of(&consumed.e2e),
         service: LatencyFound::of(&produced.service),
@@ -69,7 +74,10 @@ fn latencies(produced: &ProducerOutcome, consumed: &Consumed) -> Latencies {
         generator_lateness: LatencyFound::of(&produced.lateness),
         warmup_produce: LatencyFound::of(&produced.warmup_ack),
         warmup_end_to_end: LatencyFound::of(&consumed.warmup_e2e),
-    }
+        consumer_lateness: LatencyFound::of(&consumed.total.thread.delay),
+    };
+    limits::mark_spoiled(&mut latency);
+    latency
 }
 
 fn lag(found: &Measurements<'_>) -> Lag {
@@ -139,6 +147,30 @@ fn acknowledged_by_slot(found: &Measurements<'_>) -> Vec<u64> {
     acked
 }
 
+fn errors(produced: &ProducerOutcome, consumed: &Consumed) -> BTreeMap<String, u64> {
+    let mut errors = produced.errors.clone();
+    for (kind, count) in &consumed.total.errors {
+        *errors.entry(kind.clone()).or_default() += count;
+    }
+    errors
+}
+
+fn options(args: &Args) -> BTreeMap<String, serde_json::Value> {
+    let value = serde_json::to_value(args).expect("options are serializable");
+    value.as_object().cloned().unwrap_or_default().into_iter().collect()
+}
+
+fn own_limit(
+    found: &Measurements<'_>,
+    produced: &ProducerOutcome,
+    consumed: &Consumed,
+    (latency, lag): (&Latencies, &Lag),
+    met: f64,
+) -> Option<Limited> {
+    let is_behind = validity::is_behind(found, met);
+    Evidence { found, produced, consumed, latency, lag, is_behind }.limit()
+}
+
 pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
     let args = found.args;
     outages(&mut found);
@@ -146,21 +178,18 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
     let mut consumed = merge_consumers(std::mem::take(&mut found.consumed));
     let verification = verify(&found, &mut consumed);
     let throughput = throughput(&found, &produced, &consumed);
-    let mut errors = produced.errors.clone();
-    for (kind, count) in &consumed.total.errors {
-        *errors.entry(kind.clone()).or_default() += count;
-    }
-    let value = serde_json::to_value(args).expect("options become values");
-    let options = value.as_object().cloned().unwrap_or_default().into_iter().collect();
-    let met = throughput.schedule_met;
-    let (invalid, notes) = doubts(&found, &produced, &consumed, &verification, met);
+    let (latency, lag, met) =
+        (latencies(&produced, &consumed), lag(&found), throughput.schedule_met);
+    let limited = own_limit(&found, &produced, &consumed, (&latency, &lag), met);
+    let (invalid, notes) =
+        doubts(&found, &produced, &consumed, &verification, limited.as_ref(), met);
     let mut result = RunResult {
         format: FORMAT.to_owned(),
         format_version: FORMAT_VERSION,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: environment::commit(),
         command: environment::command(),
-        options,
+        options: options(args),
         run: format!("{:012x}", found.run),
         seed: found.seed,
         started_unix_ms: found.started_unix_ms,
@@ -173,12 +202,12 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
         latency_origin: "planned send time".to_owned(),
         environment: found.environment.clone(),
         measured_s: found.window.seconds(),
-        latency: latencies(&produced, &consumed),
-        lag: lag(&found),
+        latency,
+        lag,
         batches: batches(&produced, &consumed),
         failed_records: produced.failed,
         unsent_records: produced.unsent,
-        errors,
+        errors: errors(&produced, &consumed),
         error_codes: error_codes::count(&produced.errors, &consumed.total.errors),
         throttle: throttling(&produced, &consumed),
         resources: resources(&found, &produced, throughput.record_bytes),
@@ -194,7 +223,8 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
         heat: std::mem::take(&mut found.monitor.heat),
         verification,
         objectives: Vec::new(),
-        bottleneck: bottleneck(&found, &produced, met),
+        bottleneck: bottleneck(&found, &produced, limited.as_ref(), met),
+        own_limit: limited.map(|limited| limited.limit),
         invalid,
         notes,
         verdict: String::new(),

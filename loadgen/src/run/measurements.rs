@@ -86,6 +86,7 @@ pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
             (&mut total.unsent, part.unsent),
             (&mut total.acked_in_window, part.acked_in_window),
             (&mut total.acked_of_warmup, part.acked_of_warmup),
+            (&mut total.sent_in_window, part.sent_in_window),
             (&mut total.skipped, part.skipped),
             (&mut total.batches, part.batches),
             (&mut total.batch_records, part.batch_records),
@@ -99,6 +100,8 @@ pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
         ] {
             *total += part;
         }
+        total.pace.add(&part.pace);
+        total.thread.add(&part.thread);
         total.throttle.add(&part.throttle);
         for (kind, count) in &part.errors {
             *total.errors.entry(kind.clone()).or_default() += count;
@@ -154,6 +157,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
             *total.errors.entry(kind).or_default() += count;
         }
         total.throttle.add(&part.throttle);
+        total.thread.add(&part.thread);
         total.skipped_offsets.extend(part.skipped_offsets);
         total.anomalies.extend(part.anomalies);
         // What the members of a group saw, one after the other, must be everything.

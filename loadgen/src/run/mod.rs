@@ -10,6 +10,7 @@ pub(crate) mod evaluation;
 pub(crate) mod execute;
 pub(crate) mod kafka_perf;
 pub(crate) mod lag;
+mod limits;
 pub(crate) mod liveness;
 mod measurements;
 pub(crate) mod metrics_server;

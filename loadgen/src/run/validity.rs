@@ -1,8 +1,12 @@
 //! Decides whether a run is valid, which side was the bottleneck, and which caveats apply.
 
 use crate::options::args::{Acks, Args};
+use crate::run::limits::Limited;
 use crate::run::measurements::{AbortReason, Consumed, Measurements, ReadAgain};
-use crate::verdict::outcome::{NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, RATE_NOT_REACHED};
+use crate::verdict::assertions::Assertion;
+use crate::verdict::outcome::{
+    NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, OWN_LIMIT, RATE_NOT_REACHED, RECORDS_FAILED,
+};
 use crate::verdict::result::{FaultFound, Verification};
 use crate::workers::producer::ProducerOutcome;
 
@@ -10,15 +14,14 @@ use crate::workers::producer::ProducerOutcome;
 const ACHIEVED_MIN: f64 = 0.99;
 /// CPU steal time above this fraction gets a note.
 const STOLEN_MAX: f64 = 0.02;
-/// In a shorter measurement the records in flight at its end weigh too much, so acknowledgements
-/// that arrive afterwards count too.
+/// In a shorter measurement, one hiccup looks like a growing queue. Such a run falls behind only
+/// if its latency grows by `SHORT_GROWTH_S`.
 const SHORT_S: f64 = 2.0;
+const SHORT_GROWTH_S: f64 = 0.5;
 /// A fault that starts later than this gets a note.
 const FAULT_LATE_S: f64 = 0.25;
-/// The generator's p99 delay as a fraction of the produce p99. Above the first value the run gets a
-/// note, and above the second it is invalid.
+/// A p99 delay of the generator above this fraction of the produce p99 gets a note.
 const OWN_DELAY_TOLD: f64 = 0.1;
-const OWN_DELAY_MAX: f64 = 0.5;
 /// Pending warm-up records distort the measurement if they exceed both this fraction of the
 /// scheduled records and this many seconds of load.
 const UNSETTLED_SHARE: f64 = 0.02;
@@ -26,27 +29,44 @@ const UNSETTLED_S: f64 = 0.25;
 /// A clock error above this fraction of the end-to-end p50 is flagged as large.
 const CLOCK_ERROR_MAX: f64 = 0.1;
 
-/// The side that fell behind the schedule, if any.
+/// The fraction of the scheduled rate that was acknowledged.
+pub(super) fn schedule_met(found: &Measurements<'_>, produced: &ProducerOutcome) -> f64 {
+    let (seconds, offered) = (found.window.seconds(), (produced.sent + produced.unsent).max(1));
+    let share = |records: u64| (records as f64 / offered as f64).min(1.0);
+    if found.args.plan().is_none() {
+        return share(produced.acked_in_window);
+    }
+    let is_steady = produced.pace.is_steady(seconds);
+    if seconds < SHORT_S || found.args.num_records.is_some() {
+        let slope = produced.pace.slope().filter(|_| !is_steady).unwrap_or(0.0);
+        let growth_s = seconds * slope / (1.0 + slope);
+        return share(produced.acked) / if growth_s > SHORT_GROWTH_S { 1.0 + slope } else { 1.0 };
+    }
+    // The records in flight at the end are no shortfall if as many were in flight all along.
+    if is_steady && produced.acked == offered { 1.0 } else { share(produced.acked_in_window) }
+}
+
+pub(super) fn is_behind(found: &Measurements<'_>, met: f64) -> bool {
+    found.args.plan().is_some() && met < ACHIEVED_MIN && found.cut.is_none()
+}
+
+/// Failed records invalidate a run, unless an objective says how many are acceptable.
+fn has_failed_records(found: &Measurements<'_>, produced: &ProducerOutcome) -> bool {
+    let is_judged = found.args.assert.iter().any(Assertion::limits_failures);
+    produced.failed > 0 && found.cut.is_none() && !is_judged
+}
+
+/// The side that fell behind, if any.
 pub(super) fn bottleneck(
     found: &Measurements<'_>,
     produced: &ProducerOutcome,
+    limited: Option<&Limited>,
     met: f64,
 ) -> Option<String> {
-    if late_beyond(produced, OWN_DELAY_MAX).is_some() && found.args.plan().is_some() {
+    if limited.is_some_and(|limited| limited.invalidates) {
         return Some("generator".to_owned());
     }
-    let reached = reached(found, produced, met);
-    (found.args.plan().is_some() && reached < ACHIEVED_MIN && found.cut.is_none())
-        .then(|| "cluster".to_owned())
-}
-
-fn reached(found: &Measurements<'_>, produced: &ProducerOutcome, met: f64) -> f64 {
-    let short = found.window.seconds() < SHORT_S || found.args.num_records.is_some();
-    if short {
-        produced.acked as f64 / (produced.sent + produced.unsent).max(1) as f64
-    } else {
-        met
-    }
+    (is_behind(found, met) || has_failed_records(found, produced)).then(|| "cluster".to_owned())
 }
 
 /// The generator's own p99 delay and the produce p99 that it is part of, if it is more than a share of that.
@@ -60,7 +80,8 @@ fn late_beyond(produced: &ProducerOutcome, share: f64) -> Option<(f64, f64)> {
 fn unsettled(found: &Measurements<'_>, produced: &ProducerOutcome) -> Option<u64> {
     let offered = (produced.sent + produced.unsent) as f64;
     let drained = produced.acked_in_window as f64 - offered;
-    let much = (offered * UNSETTLED_SHARE).max(offered / found.window.seconds() * UNSETTLED_S);
+    let load_s = UNSETTLED_S + produced.pace.burst_period_s();
+    let much = (offered * UNSETTLED_SHARE).max(offered / found.window.seconds() * load_s);
     let long = found.window.seconds() >= SHORT_S && found.args.num_records.is_none();
     (produced.skipped > 0 || long && drained > much)
         .then_some(produced.skipped + produced.acked_of_warmup)
@@ -160,11 +181,15 @@ fn cold_reads_missed(found: &Measurements<'_>, verification: &Verification) -> O
 }
 
 /// The ways in which a run departed from its schedule, with the cause before its consequence.
-fn schedule_missed(found: &Measurements<'_>, produced: &ProducerOutcome, met: f64) -> Vec<String> {
+fn schedule_missed(
+    found: &Measurements<'_>,
+    produced: &ProducerOutcome,
+    is_own_limit: bool,
+    reached: f64,
+) -> Vec<String> {
     let mut reasons = Vec::new();
-    let reached = reached(found, produced, met);
     if reached < ACHIEVED_MIN {
-        let held = if produced.held_back.count() > 0 {
+        let held = if produced.held_back.count() > 0 && !is_own_limit {
             "; the producer buffers were full, so the cluster was the bottleneck"
         } else {
             ""
@@ -192,6 +217,7 @@ pub(super) fn doubts(
     produced: &ProducerOutcome,
     consumed: &Consumed,
     verification: &Verification,
+    limited: Option<&Limited>,
     met: f64,
 ) -> (Vec<String>, Vec<String>) {
     let args = found.args;
@@ -206,19 +232,23 @@ pub(super) fn doubts(
         }
         Some(AbortReason::Interrupted) | None => {}
     }
+    let is_own_limit = limited.is_some_and(|limited| limited.invalidates);
+    if let Some(Limited { why, .. }) = limited {
+        let list = if is_own_limit { &mut invalid } else { &mut notes };
+        list.push(format!("{OWN_LIMIT}: {why}"));
+    }
     if planned && found.cut.is_none() {
-        if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_MAX) {
-            invalid.push(format!(
-                "the generator was the bottleneck: its p99 scheduling delay is {late:.3} ms of a \
-                 produce p99 of {whole:.3} ms"
-            ));
-        } else if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_TOLD) {
+        if let Some((late, whole)) = late_beyond(produced, OWN_DELAY_TOLD).filter(|_| !is_own_limit)
+        {
             notes.push(format!(
                 "latencies include generator delay: the produce p99 of {whole:.3} ms overstates the \
                  cluster's latency by up to {late:.3} ms"
             ));
         }
-        invalid.extend(schedule_missed(found, produced, met));
+        invalid.extend(schedule_missed(found, produced, is_own_limit, met));
+    }
+    if has_failed_records(found, produced) {
+        invalid.push(format!("{RECORDS_FAILED}: {} of {}", produced.failed, produced.sent));
     }
     for why in &found.lost {
         invalid.push(format!("{why}; the results exclude its records"));

@@ -129,6 +129,10 @@ impl Assertion {
             .any(|start| self.metric.starts_with(start))
     }
 
+    pub(crate) fn limits_failures(&self) -> bool {
+        ["failed", "errors"].contains(&self.metric.as_str())
+    }
+
     pub(crate) fn needs_acks(&self) -> bool {
         ["produce.", "ack.", "service.", "outage."]
             .iter()
@@ -197,7 +201,11 @@ impl Assertion {
         let is_latency = ["produce.", "ack.", "e2e."].iter().any(|of| self.metric.starts_with(of));
         let is_bound = matches!(self.comparison, Comparison::AtMost | Comparison::Below);
         let own_ms = result.latency.generator_lateness.p99_ms.unwrap_or(0.0);
-        is_latency && is_bound && own_ms > OWN_DELAY_MS && found - own_ms <= self.wanted
+        let (of, statistic) = self.metric.split_once('.').unwrap_or_default();
+        let latency =
+            if of == "e2e" { &result.latency.end_to_end } else { &result.latency.produce };
+        let is_near = own_ms > OWN_DELAY_MS && found - own_ms <= self.wanted;
+        is_latency && is_bound && (is_near || latency.is_spoiled(statistic))
     }
 
     pub(crate) fn judge(&self, result: &RunResult) -> Objective {

@@ -11,11 +11,14 @@ pub(crate) const RATE_NOT_REACHED: &str = "the rate was not reached";
 pub(crate) const NO_STEADY_STATE: &str = "no steady state";
 pub(crate) const NOT_DRAINED: &str = "consumers did not catch up";
 pub(crate) const NOTHING_SENT: &str = "no record was sent";
+pub(crate) const RECORDS_FAILED: &str = "records failed";
+/// The first words of a reason or a note that names a limit of loadgen.
+pub(crate) const OWN_LIMIT: &str = "the generator was the bottleneck";
 /// A quota counts as the limit if its throttle times add up to this fraction of the measurement.
 const THROTTLED_MIN: f64 = 0.05;
 
 fn follows_from_overload(reason: &str) -> bool {
-    let symptoms = [RATE_NOT_REACHED, NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT];
+    let symptoms = [RATE_NOT_REACHED, NO_STEADY_STATE, NOT_DRAINED, NOTHING_SENT, RECORDS_FAILED];
     symptoms.iter().any(|symptom| reason.starts_with(symptom))
 }
 
@@ -46,6 +49,12 @@ impl RunResult {
         } else {
             Outcome::Invalid
         }
+    }
+
+    /// Whether the figures describe the cluster. Overload and loss are results, not errors.
+    pub(crate) fn is_result(&self) -> bool {
+        use Outcome::{Interrupted, Invalid, LoadgenFailed, Unreachable};
+        !matches!(self.outcome(), Invalid | Unreachable | LoadgenFailed | Interrupted)
     }
 
     /// Whether the cluster acknowledged less than the scheduled rate while loadgen kept its schedule.

@@ -87,6 +87,9 @@ pub(crate) struct RunResult {
     pub(crate) objectives: Vec<Objective>,
     /// The side that fell behind the schedule: generator, cluster, or null for neither.
     pub(crate) bottleneck: Option<String>,
+    /// The limit of loadgen that decided the result, if there was one.
+    #[serde(default)]
+    pub(crate) own_limit: Option<OwnLimit>,
     /// The reasons why the figures do not describe the requested load in a steady state, if any.
     /// `outcome` says whether the cause is the cluster or the measurement.
     pub(crate) invalid: Vec<String>,
@@ -123,6 +126,20 @@ pub(crate) enum Outcome {
     LoadgenFailed,
     /// A signal ended the run early (exit code 130).
     Interrupted,
+}
+
+/// A limit of loadgen or of its machine, as opposed to one of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum OwnLimit {
+    /// A producer thread was late or had no CPU time left.
+    ProducerCpu,
+    /// A consumer thread was late or had no CPU time left.
+    ConsumerCpu,
+    /// `--max-in-flight` requests of `--batch-size` per round trip are less than the rate.
+    InFlightRequests,
+    /// `--buffer-memory` holds less than the records of one round trip.
+    BufferMemory,
 }
 
 /// Throttling of produce and fetch requests.
@@ -259,22 +276,28 @@ pub(crate) struct Environment {
 /// Throughput during the measurement.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Throughput {
-    /// Records scheduled during the measurement. The sent, acknowledged and consumed counts refer
-    /// to these records; consumed is summed over all groups.
+    /// Records scheduled during the measurement.
     pub(crate) offered_records: u64,
+    /// Of the offered records, those that entered a producer's buffer.
     pub(crate) sent_records: u64,
+    /// Of the offered records, those that were acknowledged, also after the measurement.
     pub(crate) acknowledged_records: u64,
+    /// Of the offered records, those that were consumed, also afterwards, summed over all groups.
     pub(crate) consumed_records: u64,
+    /// Records per second that left in a request during the measurement, without retries.
+    #[serde(default)]
+    pub(crate) sent_per_s: Option<f64>,
     /// Goodput: acknowledgements per second during the measurement, capped at the scheduled rate.
     pub(crate) acknowledged_per_s: f64,
-    /// The scheduled rate minus goodput. It is positive if the cluster cannot keep up.
+    /// The part of the scheduled rate that `schedule_met` lacks, in records per second.
     #[serde(default)]
     pub(crate) queue_growth_per_s: f64,
     /// Records consumed per second during the measurement, summed over all groups.
     pub(crate) consumed_per_s: f64,
     /// The mean size of a record's key and value.
     pub(crate) record_bytes: f64,
-    /// Goodput as a fraction of the scheduled rate, at most 1.
+    /// Goodput as a fraction of the scheduled rate. It is 1 if all records were acknowledged at a
+    /// level latency, however many were in flight at the end.
     pub(crate) schedule_met: f64,
 }
 
@@ -297,6 +320,10 @@ pub(crate) struct LatencyFound {
     pub(crate) open: u64,
     /// Percentiles at or above this value may be lower bounds.
     pub(crate) at_least_from_ms: Option<f64>,
+    /// The percentiles, such as "p99" or "max", of which loadgen's own delay is more than half. They
+    /// are upper bounds of the cluster's latency.
+    #[serde(default)]
+    pub(crate) spoiled: Vec<String>,
     /// Pairs of (percentile, ms). Each step halves the remaining tail.
     pub(crate) curve: Vec<(f64, f64)>,
 }
@@ -317,6 +344,7 @@ impl LatencyFound {
             count: latency.count(),
             open: latency.open(),
             at_least_from_ms: latency.open_from_ms(),
+            spoiled: Vec::new(),
             curve: latency.curve(),
         }
     }
@@ -331,11 +359,29 @@ impl LatencyFound {
         [self.p50_ms, self.p90_ms, self.p95_ms, self.p99_ms, self.p99_9_ms, self.p99_99_ms]
     }
 
-    /// A value as people read it, with >= where it is a lower bound.
+    /// The name and value of each percentile, and of the maximum.
+    pub(crate) fn named(&self) -> impl Iterator<Item = (&'static str, Option<f64>)> {
+        let max = ("max", (self.count > 0).then_some(self.max_ms));
+        PERCENTILES.map(|(name, _)| name).into_iter().zip(self.percentiles()).chain([max])
+    }
+
+    pub(crate) fn is_spoiled(&self, name: &str) -> bool {
+        self.spoiled.iter().any(|spoiled| spoiled == name)
+    }
+
+    /// A value for readers, with >= if it is a lower bound and <= if it is an upper one.
     pub(crate) fn show(&self, value: Option<f64>) -> String {
         let Some(ms) = value else { return "-".to_owned() };
         let open = self.at_least_from_ms.is_some_and(|from| ms >= from);
-        format!("{}{ms:.3}", if open { ">=" } else { "" })
+        let is_spoiled = self.named().any(|(name, own)| own == value && self.is_spoiled(name));
+        let mark = if open {
+            ">="
+        } else if is_spoiled {
+            "<="
+        } else {
+            ""
+        };
+        format!("{mark}{ms:.3}")
     }
 }
 
@@ -353,6 +399,9 @@ pub(crate) struct Latencies {
     pub(crate) held_back: LatencyFound,
     /// The delay behind schedule that the generator itself caused.
     pub(crate) generator_lateness: LatencyFound,
+    /// How long a fetch response waited for its consumer thread, sampled for each millisecond.
+    #[serde(default)]
+    pub(crate) consumer_lateness: LatencyFound,
     pub(crate) warmup_produce: LatencyFound,
     pub(crate) warmup_end_to_end: LatencyFound,
 }

@@ -18,7 +18,6 @@ use client::partition_of_key;
 use model::limits;
 use runtime::clock::{self, Nanos};
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Records made before others get a turn.
@@ -113,7 +112,6 @@ impl Accumulator {
         }
         outcome.lateness.record_run(&mut self.late_run);
         outcome.raw_bytes += bytes_made;
-        producer.progress.sent.fetch_add(burst, Relaxed);
         (clock::now(), next_due, burst)
     }
 

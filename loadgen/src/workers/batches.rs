@@ -17,6 +17,7 @@ pub(super) struct SealedBatch {
     pub(super) planned: Vec<Nanos>,
     pub(super) first_sequence: u64,
     pub(super) opened: Nanos,
+    pub(super) was_sent: bool,
 }
 
 impl SealedBatch {
@@ -86,7 +87,14 @@ impl PartitionQueue {
         let planned = std::mem::replace(&mut open.planned, planned);
         // This releases the memory of an unusually large batch.
         open.builder.begin(0);
-        self.sealed.push_back(SealedBatch { slot, bytes, planned, first_sequence, opened });
+        self.sealed.push_back(SealedBatch {
+            slot,
+            bytes,
+            planned,
+            first_sequence,
+            opened,
+            was_sent: false,
+        });
         self.sealed.back().expect("pushed above")
     }
 

@@ -7,6 +7,7 @@ use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::member::Member;
 use crate::workers::progress::{Interval, Kind, PartitionPlace, Progress, Window};
+use crate::workers::thread_load::ThreadLoad;
 use crate::workers::throttle::Throttled;
 use crate::workers::verifier::Seen;
 use client::{Connection, end_offsets};
@@ -47,6 +48,7 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) foreign: u64,
     pub(crate) foreign_bytes: u64,
     pub(crate) fetches: u64,
+    pub(crate) thread: ThreadLoad,
     pub(crate) throttle: Throttled,
     /// Offset resets after OFFSET_OUT_OF_RANGE.
     pub(crate) resets: u64,

@@ -9,6 +9,7 @@ use crate::workers::consumer::{Consumer, ConsumerOutcome};
 use crate::workers::layout::Layout;
 use crate::workers::producer::{Producer, ProducerOutcome};
 use crate::workers::progress::{Interval, Progress};
+use crate::workers::thread_load::{self, ThreadLoad};
 use runtime::clock::{self, Nanos};
 use runtime::{Runtime, process, thread, timer};
 use std::sync::Arc;
@@ -89,9 +90,9 @@ impl WorkerPool {
                 let runtime = Runtime::new(io::io_of(job.args.io)).map_err(|e| io::explain(&e))?;
                 let make = |worker: usize| job.consumer(worker / count, worker % count);
                 let consumers: Vec<_> = workers.into_iter().map(make).collect();
-                runtime
-                    .block_on(all(consumers.into_iter().map(Consumer::run)))
-                    .expect("only the simulated runtime stops")
+                let work = all(consumers.into_iter().map(Consumer::run));
+                let ended = runtime.block_on(thread_load::measured(&job.progress, work));
+                with_load(ended, |outcome: &mut ConsumerOutcome| &mut outcome.thread)
             });
             consumers.push(spawned.map_err(cannot_spawn)?);
         }
@@ -133,13 +134,13 @@ impl WorkerPool {
                     intervals: job.intervals.clone(),
                 };
                 let producers: Vec<_> = workers.into_iter().map(make).collect();
-                runtime
-                    .block_on(async {
-                        // Nothing is sent before the schedule starts, also at rate max.
-                        timer::sleep_until(start).await;
-                        all(producers.into_iter().map(Producer::run)).await
-                    })
-                    .expect("only the simulated runtime stops")
+                let work = async {
+                    // Nothing is sent before the schedule starts, also at rate max.
+                    timer::sleep_until(start).await;
+                    all(producers.into_iter().map(Producer::run)).await
+                };
+                let ended = runtime.block_on(thread_load::measured(&job.progress, work));
+                with_load(ended, |outcome: &mut ProducerOutcome| &mut outcome.thread)
             });
             self.producers.push(spawned.map_err(cannot_spawn)?);
         }
@@ -171,6 +172,19 @@ impl WorkerPool {
     pub(crate) fn lost(&self) -> Vec<String> {
         self.lost.clone()
     }
+}
+
+/// The outcomes of a thread's workers. The first one carries the load of the thread.
+fn with_load<T, E: std::fmt::Debug>(
+    ended: Result<(Result<Vec<T>, String>, ThreadLoad), E>,
+    field: impl Fn(&mut T) -> &mut ThreadLoad,
+) -> Result<Vec<T>, String> {
+    let (outcomes, load) = ended.expect("only the simulated runtime stops");
+    let mut outcomes = outcomes?;
+    if let Some(first) = outcomes.first_mut() {
+        *field(first) = load;
+    }
+    Ok(outcomes)
 }
 
 async fn gather<T>(threads: Vec<Work<T>>, what: &str, by: Nanos, lost: &mut Vec<String>) -> Vec<T> {

@@ -5,8 +5,10 @@ use crate::load::payload::Payloads;
 use crate::load::schedule::Schedule;
 use crate::options::args::Args;
 use crate::workers::layout::Layout;
+use crate::workers::pace::Pace;
 use crate::workers::progress::{Interval, Progress};
 use crate::workers::stalls::Stall;
+use crate::workers::thread_load::ThreadLoad;
 use crate::workers::throttle::Throttled;
 use crate::workers::verifier::Span;
 use std::collections::BTreeMap;
@@ -60,6 +62,10 @@ pub(crate) struct ProducerOutcome {
     /// Acknowledged within the window, whenever planned; and of these, planned before it.
     pub(crate) acked_in_window: u64,
     pub(crate) acked_of_warmup: u64,
+    /// Records that were put into their first request within the window, whenever scheduled.
+    pub(crate) sent_in_window: u64,
+    pub(crate) pace: Pace,
+    pub(crate) thread: ThreadLoad,
     /// Planned in the warm-up and still not handed over when the window opened: given up then.
     pub(crate) skipped: u64,
     pub(crate) batches: u64,

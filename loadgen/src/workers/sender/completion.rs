@@ -104,6 +104,7 @@ impl BatchSender {
         let (_, body) = read_response_header(frame, ApiKey::Produce, version).map_err(malformed)?;
         let request = lane.in_flight.borrow_mut().pop_front();
         let request = request.ok_or("unexpected response")?;
+        self.outcome.borrow_mut().pace.on_response(request.sent_at, now);
         let mut batches: VecDeque<SealedBatch> = request.batches.into();
         let layout = &self.producer.layout;
         let mut moved = false;
@@ -174,6 +175,13 @@ impl BatchSender {
         if in_window > 0 && timed {
             outcome.service.record(now.since(sent_at), in_window);
             outcome.queue.record(sent_at.since(batch.opened), in_window);
+        }
+        if let Some(last) = batch.planned.last().filter(|_| in_window > 0) {
+            let first = batch.planned[0].max(window.start());
+            let middle = Nanos(first.0.midpoint(last.0));
+            let [at_s, latency_s] =
+                [middle.since(window.start()), now.since(middle)].map(|ns| ns as f64 / 1e9);
+            outcome.pace.on_acknowledged(at_s, latency_s, in_window);
         }
         outcome.acked += in_window;
         outcome.sequences[batch.slot].acked += batch.planned.len() as u64;

@@ -6,9 +6,11 @@ use crate::workers::transaction::Transactions;
 use client::{Connection, Stream, receive_frame};
 use model::TopicRef;
 use runtime::buffer::{ChunkWriter, SharedBytes};
-use runtime::{clock, spawn, timer};
+use runtime::clock::{self, Nanos};
+use runtime::{spawn, timer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::header::finish_frame;
 use wire::{ApiKey, produce};
@@ -28,6 +30,7 @@ impl BatchSender {
                     ready_at: Cell::new(NEVER),
                     throttled_until: Cell::default(),
                     in_flight: RefCell::default(),
+                    window_full_ns: Cell::new(0),
                     sending: Cell::new(false),
                     is_backing_off: Cell::new(false),
                 }));
@@ -128,8 +131,7 @@ impl BatchSender {
         let args = &self.producer.args;
         let mut pieces: Vec<SharedBytes> = Vec::new();
         while lane.ready_at.get() <= clock::now() {
-            let in_flight = || lane.in_flight.borrow().len() < args.max_in_flight as usize;
-            self.changed.until(|| in_flight().then_some(())).await;
+            self.until_room_for_request(&lane).await;
             self.renew_if_due(&lane).await;
             if lane.throttled_until.get() > clock::now() {
                 timer::sleep_until(lane.throttled_until.get()).await;
@@ -146,7 +148,7 @@ impl BatchSender {
             if !self.join_transaction(&lane).await || lane.link.borrow().is_none() {
                 continue;
             }
-            let batches = self.take_request(&lane);
+            let mut batches = self.take_request(&lane);
             if batches.is_empty() {
                 lane.is_backing_off.set(true);
                 self.until_changed_or(clock::now() + REST).await;
@@ -154,8 +156,7 @@ impl BatchSender {
                 continue;
             }
             let socket = self.encode(&lane, &batches, &mut pieces);
-            self.outcome.borrow_mut().requests += 1;
-            let sent_at = clock::now();
+            let sent_at = self.count_request(&mut batches);
             if args.acks.code() == 0 {
                 let sent = socket.send(&mut pieces).await.is_ok();
                 for batch in batches {
@@ -174,6 +175,35 @@ impl BatchSender {
             }
         }
         lane.sending.set(false);
+    }
+
+    async fn until_room_for_request(&self, lane: &Lane) {
+        let has_room = || lane.in_flight.borrow().len() < self.producer.args.max_in_flight as usize;
+        if has_room() {
+            return;
+        }
+        let began = clock::now();
+        self.changed.until(|| has_room().then_some(())).await;
+        let window = self.producer.progress.window();
+        let waited = clock::now().min(window.end()).since(began.max(window.start()));
+        lane.window_full_ns.set(lane.window_full_ns.get() + waited);
+        let pace = &mut self.outcome.borrow_mut().pace;
+        pace.window_full_ns = pace.window_full_ns.max(lane.window_full_ns.get());
+    }
+
+    /// Counts a request and the records that it sends for the first time. Returns the time.
+    fn count_request(&self, batches: &mut [SealedBatch]) -> Nanos {
+        let (now, mut records) = (clock::now(), 0);
+        for batch in batches {
+            if !std::mem::replace(&mut batch.was_sent, true) {
+                records += batch.planned.len() as u64;
+            }
+        }
+        let (progress, mut outcome) = (&self.producer.progress, self.outcome.borrow_mut());
+        outcome.requests += 1;
+        outcome.sent_in_window += if progress.window().contains(now) { records } else { 0 };
+        progress.sent.fetch_add(records, Relaxed);
+        now
     }
 
     /// Adds the request for these batches to `pieces`, and returns the connection's socket.

@@ -50,6 +50,8 @@ struct Lane {
     ready_at: Cell<Nanos>,
     throttled_until: Cell<Nanos>,
     in_flight: RefCell<VecDeque<InFlight>>,
+    /// The time of the measurement in which `--max-in-flight` held a ready batch back.
+    window_full_ns: Cell<u64>,
     sending: Cell<bool>,
     /// The ready batches are in backoff, and the sending task waits for others.
     is_backing_off: Cell<bool>,

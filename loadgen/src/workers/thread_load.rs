@@ -1,0 +1,84 @@
+//! Measures how busy a worker thread is, and how late it reacts, during the measurement.
+
+use crate::histogram::Latency;
+use crate::workers::progress::{Progress, Window};
+use runtime::busy_time::BusyTime;
+use runtime::clock::{self, Nanos};
+use runtime::{race, timer};
+use std::time::Duration;
+
+const TICK_MS: u64 = 10;
+const MS: u64 = 1_000_000;
+
+/// The load of one or several threads.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct ThreadLoad {
+    /// For each millisecond, how long a response that arrived then waited for the thread.
+    pub(crate) delay: Latency,
+    /// The fraction of the time in which the busiest thread ran or waited for a CPU.
+    pub(crate) busy_share: f64,
+}
+
+impl ThreadLoad {
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.delay.add(&other.delay);
+        self.busy_share = self.busy_share.max(other.busy_share);
+    }
+
+    /// A stall delays everything that arrives during it, not only the timer that noticed it.
+    fn on_tick(&mut self, due: Nanos, now: Nanos, window: Window) {
+        if window.contains(due) {
+            self.delay.record(now.since(due), TICK_MS);
+        }
+        let missed = (due.0 + MS..now.0).step_by(MS as usize).map(Nanos);
+        missed.filter(|at| window.contains(*at)).for_each(|at| self.delay.record(now.since(at), 1));
+    }
+
+    async fn watch(&mut self, progress: &Progress) {
+        let (busy, mut first) = (BusyTime::of_this_thread(), None);
+        for tick in 0u64.. {
+            let due = clock::now() + Duration::from_millis(TICK_MS);
+            timer::sleep_until(due).await;
+            let (now, window) = (clock::now(), progress.window());
+            if !progress.has_begun() {
+                continue;
+            }
+            self.on_tick(due, now, window);
+            if tick % 10 == 0 && window.contains(now) {
+                let total = busy.total();
+                let (since, before) = *first.get_or_insert((now, total));
+                let spent = total.saturating_sub(before).as_nanos() as f64;
+                self.busy_share = spent / now.since(since).max(1) as f64;
+            }
+        }
+    }
+}
+
+/// Runs the work of a thread, and measures the thread meanwhile.
+pub(super) async fn measured<T>(
+    progress: &Progress,
+    work: impl Future<Output = T>,
+) -> (T, ThreadLoad) {
+    let mut load = ThreadLoad::default();
+    let watch = async {
+        load.watch(progress).await;
+        std::future::pending().await
+    };
+    (race(work, watch).await, load)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_weighs_as_much_as_the_time_that_it_lasts() {
+        let (mut load, window) = (ThreadLoad::default(), Window::new(Nanos(0), Nanos(10_000 * MS)));
+        for ms in (0..7000).step_by(TICK_MS as usize) {
+            load.on_tick(Nanos(ms * MS), Nanos(ms * MS), window);
+        }
+        load.on_tick(Nanos(7000 * MS), Nanos(10_000 * MS), window);
+        let [p50, p90] = [50.0, 90.0].map(|at| load.delay.percentile_ms(at).unwrap());
+        assert!(p50 < 0.01 && (1950.0..2050.0).contains(&p90), "{p50} {p90}");
+    }
+}
