@@ -155,9 +155,19 @@ impl Axis {
                 (first..=last).map(|n| n as f64 * step).map(|value| (value, short(value))).collect()
             }
             Scale::Log => {
-                let first = self.from.log10().round() as i32;
-                let last = self.to.log10().round() as i32;
-                (first..=last).map(|n| 10f64.powi(n)).map(|value| (value, short(value))).collect()
+                let decades = self.from.log10().floor() as i32..=self.to.log10().ceil() as i32;
+                let within = |factors: &[f64]| -> Vec<(f64, String)> {
+                    let all = decades
+                        .clone()
+                        .flat_map(|n| factors.iter().map(move |by| by * 10f64.powi(n)));
+                    let range = self.from * (1.0 - 1e-9)..=self.to * (1.0 + 1e-9);
+                    all.filter(|value| range.contains(value))
+                        .map(|value| (value, short(value)))
+                        .collect()
+                };
+                Some(within(&[1.0]))
+                    .filter(|ticks| ticks.len() > 1)
+                    .unwrap_or_else(|| within(&[1.0, 2.0, 3.0, 5.0, 7.0]))
             }
             Scale::Percentile => [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
                 .into_iter()
@@ -440,6 +450,15 @@ mod tests {
             (short(1_500_000.0), short(0.05), short(-20_000.0)),
             ("1.5M".into(), "0.05".into(), "-20k".into())
         );
+    }
+
+    #[test]
+    fn a_logarithmic_axis_has_ticks_only_within_its_range() {
+        let ticks = |from, to| -> Vec<f64> {
+            Axis { from, to, scale: Scale::Log }.ticks().iter().map(|tick| tick.0).collect()
+        };
+        assert_eq!(ticks(0.5, 37.5), [1.0, 10.0]);
+        assert_eq!(ticks(1.2, 6.0), [2.0, 3.0, 5.0]);
     }
 
     #[test]

@@ -11,6 +11,9 @@ use std::fmt::Write as _;
 
 /// The metric whose charts are always visible.
 const MAIN_METRIC: &str = "Broker CPU";
+/// As in the tables of the manual, medians differ only by more than this factor and above this value.
+const DIFFERENCE_MIN: f64 = 1.05;
+const MEDIAN_MIN: f64 = 0.005;
 
 #[derive(Deserialize)]
 pub(super) struct Comparison {
@@ -43,7 +46,7 @@ struct Row {
 enum Standing {
     Better,
     Worse,
-    /// The ranges of the rounds overlap.
+    /// The ranges of the rounds overlap, or the medians are close.
     Unclear,
     NotComparable,
 }
@@ -70,7 +73,10 @@ impl Row {
     fn standing(&self) -> Standing {
         match self.spreads() {
             [Some(first), Some(second)] if self.comparable => {
-                if first.min <= second.max && second.min <= first.max {
+                let (low, high) =
+                    (first.median.min(second.median), first.median.max(second.median));
+                let is_close = high <= low * DIFFERENCE_MIN || high < MEDIAN_MIN;
+                if is_close || first.min <= second.max && second.min <= first.max {
                     Standing::Unclear
                 } else if (first.median < second.median) == self.lower_is_better {
                     Standing::Better
@@ -99,7 +105,7 @@ impl Row {
         match self.standing() {
             Standing::Better => format!("{subject} is better: {ratio}{rounds}"),
             Standing::Worse => format!("{subject} is worse: {ratio}{rounds}"),
-            Standing::Unclear => format!("The ranges overlap; {subject}'s median is {ratio}"),
+            Standing::Unclear => format!("No clear difference; {subject}'s median is {ratio}"),
             Standing::NotComparable => "Not comparable; see the notes".to_owned(),
         }
     }
