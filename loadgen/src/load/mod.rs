@@ -94,6 +94,14 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
     }
 }
 
+/// Refuses a number other than 0 without a unit, for a time that is rarely meant in seconds.
+pub(crate) fn require_unit(text: &str, examples: &str) -> Result<(), String> {
+    match number(text).filter(|_| text.ends_with(|last: char| last.is_ascii_digit())) {
+        Some(bare) if bare > 0.0 => Err(format!("{text} has no unit; write {examples}")),
+        _ => Ok(()),
+    }
+}
+
 /// The non-empty lines of a file, without a byte order mark or carriage returns at their ends.
 fn lines_of(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).split(|byte| *byte == b'\n');

@@ -1,6 +1,6 @@
 //! Parses objectives such as `e2e.p99<=25ms` and checks them against a result.
 
-use crate::load::{kept_as_text, number, seconds};
+use crate::load::{kept_as_text, number, require_unit, seconds};
 use crate::verdict::result::{LatencyFound, Objective, RunResult};
 use std::str::FromStr;
 
@@ -82,6 +82,9 @@ impl FromStr for Assertion {
                 others.join(", ")
             )
         })?;
+        if unit == Unit::Milliseconds {
+            require_unit(&value, &format!("{value}ms or {value}s"))?;
+        }
         let wanted = match unit {
             Unit::Milliseconds => seconds(&value).ok().map(|seconds| seconds * 1e3),
             Unit::Percent => number(value.strip_suffix('%').unwrap_or(&value)),

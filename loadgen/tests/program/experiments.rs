@@ -79,6 +79,10 @@ fn contradictory_flags_are_refused_by_name() {
         ("--without-timing|--assert|e2e.p99<5ms", "--without-timing"),
         ("sweep|--vary|acks=0|--vary|acks=1", "twice"),
         ("mix|--load||--load||--fault|kill@1s", "--fault"),
+        ("--assert|e2e.p99<=25", "25ms or 25s"),
+        ("--consumer-delay|5", "--consumer-delay"),
+        ("plan|--retention|7", "7d, 7h or 7s"),
+        ("plan|--objective|25", "--objective"),
         ("durability|--enable-idempotence", "--acks"),
     ] {
         let (code, text) = dry_run(line, &dir);

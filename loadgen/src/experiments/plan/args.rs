@@ -2,7 +2,7 @@
 
 use super::estimate::{Estimate, TargetRate};
 use super::instances::Catalogue;
-use crate::load::{number, seconds};
+use crate::load::{number, require_unit, seconds};
 use crate::options::args::Args;
 use std::path::PathBuf;
 
@@ -79,7 +79,7 @@ pub(crate) struct PlanArgs {
     #[arg(requires = "prometheus", help_heading = "Production")]
     pub(super) prometheus_window: f64,
     /// Time limit of each Prometheus query
-    #[arg(long, default_value = "60s", value_parser = duration_s, value_name = "TIME")]
+    #[arg(long, default_value = "60s", value_parser = timeout_s, value_name = "TIME")]
     #[arg(requires = "prometheus", help_heading = "Production")]
     pub(super) prometheus_timeout: f64,
     /// Scale the CPU model to the CPU usage in production. The plan then applies to that cluster's
@@ -315,11 +315,17 @@ fn peak_factor(text: &str) -> Result<Estimate, String> {
 
 fn objective(text: &str) -> Result<String, String> {
     let text = text.replace(' ', "");
+    require_unit(&text, &format!("{text}ms or {text}s"))?;
     seconds(&text).map(|_| text.clone())
+}
+
+fn timeout_s(text: &str) -> Result<f64, String> {
+    duration_s(&if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() })
 }
 
 /// Accepts days, and more seconds than a run can last, because retention can be years.
 fn duration_s(text: &str) -> Result<f64, String> {
+    require_unit(text, &format!("{text}d, {text}h or {text}s"))?;
     let in_unit = |unit, factor: f64| Some(number(text.strip_suffix(unit)?)? * factor);
     let found = in_unit('d', 86_400.0).or_else(|| in_unit('h', 3600.0));
     let found = found.or_else(|| in_unit('s', 1.0)).or_else(|| seconds(text).ok());
