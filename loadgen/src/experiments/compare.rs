@@ -1,13 +1,14 @@
 //! `loadgen compare A B`: tests whether two configurations differ, despite measurement noise.
 //!
 //! The unit of replication is a run, because the records of one run are correlated. Runs are
-//! interleaved (A B B A), so that drift affects both sides equally. A round with an invalid run is
-//! discarded and repeated. The report shows the ratio of the medians with a bootstrap interval. A
+//! interleaved (A B B A), so that drift affects both sides equally. A round with a broken
+//! measurement is repeated; overload and loss are results. The report shows the ratio of the medians with a bootstrap interval. A
 //! difference is significant if the interval excludes 1 and a rank test, corrected for multiple
 //! comparisons, agrees. A comparison of A with itself shows the noise.
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
+use crate::experiments::tally::Tally;
 use crate::numbers::figure;
 use crate::options::applicability;
 use crate::options::args::Args;
@@ -20,7 +21,7 @@ use crate::session::Session;
 use crate::statistics::{bootstrap, holm, mann_whitney, median};
 use crate::terminal::print_line;
 use crate::terminal::status;
-use crate::verdict::result::RunResult;
+use crate::verdict::result::{LatencyFound, RunResult};
 use model::text::redacted;
 
 /// With fewer rounds no verdict is given: the rank test, asked of eight figures, could not reach 5 %.
@@ -60,27 +61,40 @@ struct Metric {
     more_is_better: bool,
 }
 
-const METRICS: [Metric; 8] = [
+/// A percentile, unless it mostly measures loadgen's own delay.
+fn unspoiled(latency: &LatencyFound, name: &str) -> Option<f64> {
+    latency.named().find(|(other, _)| *other == name && !latency.is_spoiled(name))?.1
+}
+
+static METRICS: [Metric; 8] = [
     Metric {
         name: "acknowledged records/s",
         of: |r| Some(r.throughput.acknowledged_per_s),
         more_is_better: true,
     },
-    Metric { name: "produce p50 ms", of: |r| r.latency.produce.p50_ms, more_is_better: false },
-    Metric { name: "produce p99 ms", of: |r| r.latency.produce.p99_ms, more_is_better: false },
+    Metric {
+        name: "produce p50 ms",
+        of: |r| unspoiled(&r.latency.produce, "p50"),
+        more_is_better: false,
+    },
+    Metric {
+        name: "produce p99 ms",
+        of: |r| unspoiled(&r.latency.produce, "p99"),
+        more_is_better: false,
+    },
     Metric {
         name: "end-to-end p50 ms",
-        of: |r| r.latency.end_to_end.p50_ms,
+        of: |r| unspoiled(&r.latency.end_to_end, "p50"),
         more_is_better: false,
     },
     Metric {
         name: "end-to-end p99 ms",
-        of: |r| r.latency.end_to_end.p99_ms,
+        of: |r| unspoiled(&r.latency.end_to_end, "p99"),
         more_is_better: false,
     },
     Metric {
         name: "end-to-end p99.9 ms",
-        of: |r| r.latency.end_to_end.p99_9_ms,
+        of: |r| unspoiled(&r.latency.end_to_end, "p99.9"),
         more_is_better: false,
     },
     Metric {
@@ -147,14 +161,14 @@ fn compare(metric: &Metric, a: &[f64], b: &[f64], tolerance: f64, p: f64) -> Com
 }
 
 fn compare_all(a: &[RunResult], b: &[RunResult], tolerance: f64) -> Vec<Compared> {
-    let values = |runs: &[RunResult], metric: &Metric| -> Option<Vec<f64>> {
-        let values: Option<Vec<f64>> = runs.iter().map(metric.of).collect();
-        values.filter(|values| values.iter().all(|value| *value > 0.0))
+    // A round counts for a metric if both of its runs measured that metric.
+    let values = |metric: &'static Metric| {
+        let of = |run| (metric.of)(run).filter(|value| *value > 0.0);
+        let (a, b): (Vec<f64>, Vec<f64>) =
+            a.iter().zip(b).filter_map(|(a, b)| of(a).zip(of(b))).unzip();
+        (!a.is_empty()).then_some((metric, a, b))
     };
-    let found: Vec<(&Metric, Vec<f64>, Vec<f64>)> = METRICS
-        .iter()
-        .filter_map(|metric| Some((metric, values(a, metric)?, values(b, metric)?)))
-        .collect();
+    let found: Vec<(&Metric, Vec<f64>, Vec<f64>)> = METRICS.iter().filter_map(values).collect();
     let raw: Vec<f64> = found.iter().map(|(_, a, b)| mann_whitney(a, b)).collect();
     let corrected = holm(&raw);
     found
@@ -182,7 +196,7 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         );
     }
     let mut found: [Vec<RunResult>; 2] = [Vec::new(), Vec::new()];
-    let (mut left_out, mut invalid_runs) = (0, 0);
+    let (mut left_out, mut tally) = (0, Tally::default());
     for round in 0..(args.rounds * TRIES) as usize {
         if session.is_interrupted() || found[0].len() == args.rounds as usize {
             break;
@@ -190,12 +204,14 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         let [mut a, mut b] = [None, None];
         for at in if round % 2 == 0 { [0, 1] } else { [1, 0] } {
             let result = one(&args.run, &sides, at, round, &session, &output).await?;
+            if !session.is_interrupted() {
+                tally.count(at, &result);
+            }
             *[&mut a, &mut b][at] = Some(result);
         }
-        invalid_runs += a.iter().chain(&b).filter(|run| !run.invalid.is_empty()).count();
         let pair = a.zip(b).filter(|_| !session.is_interrupted());
         match pair {
-            Some((a, b)) if a.invalid.is_empty() && b.invalid.is_empty() => {
+            Some((a, b)) if a.is_result() && b.is_result() => {
                 found[0].push(a);
                 found[1].push(b);
             }
@@ -206,29 +222,22 @@ pub(crate) async fn run(args: CompareArgs, session: Session) -> Result<ExitStatu
         runs.iter().zip(1..).map(move |(run, number)| (format!("{side} run {number}"), run))
     });
     batch::write_junit(&args.run, runs)?;
+    let compared = compare_all(&found[0], &found[1], args.tolerance / 100.0);
     if found[0].is_empty() {
+        tally.findings().iter().for_each(|finding| print_line(finding));
         let why = "no round had two valid runs; see the reports in ";
         print_line(&format!("{why}{}", output.dir().display()));
-        return Ok(if session.is_interrupted() {
-            ExitStatus::Interrupted
-        } else {
-            ExitStatus::Invalid
-        });
-    }
-    let compared = compare_all(&found[0], &found[1], args.tolerance / 100.0);
-    report(&args, &found, &compared, (left_out, invalid_runs), &output)?;
-    let broken = found
-        .iter()
-        .flatten()
-        .any(|r| ExitStatus::of(r.exit_code) == ExitStatus::RecordsLostOrRepeated);
-    Ok(if session.is_interrupted() {
-        ExitStatus::Interrupted
-    } else if broken {
-        ExitStatus::RecordsLostOrRepeated
-    } else if compared.iter().any(|line| line.regression) {
-        ExitStatus::Regression
     } else {
-        ExitStatus::Fine
+        report(&args, &found, &compared, (left_out, tally), &output)?;
+    }
+    let is_regression = compared.iter().any(|line| line.regression);
+    Ok(match tally.ending() {
+        _ if session.is_interrupted() => ExitStatus::Interrupted,
+        Some(ExitStatus::Inconclusive) | None if is_regression => ExitStatus::Regression,
+        Some(ending) => ending,
+        None if found[0].is_empty() => ExitStatus::Invalid,
+        None if found[0].len() < args.rounds.min(ROUNDS_MIN) as usize => ExitStatus::Inconclusive,
+        None => ExitStatus::Fine,
     })
 }
 
@@ -318,7 +327,7 @@ fn report(
     args: &CompareArgs,
     found: &[Vec<RunResult>; 2],
     compared: &[Compared],
-    (left_out, invalid_runs): (usize, usize),
+    (left_out, tally): (usize, Tally),
     output: &Output,
 ) -> Result<(), Failure> {
     let head = ["", "A", "B", "B/A", "95 %", "A/A", "p (Holm)", ""];
@@ -338,14 +347,15 @@ fn report(
         })
         .collect();
     let differ = differences(&found[0][0], &found[1][0]);
-    let notes = notes(found, &differ, left_out);
+    let notes = [tally.findings(), notes(found, &differ, left_out)].concat();
     let (a, b) = (redacted(&args.a), redacted(&args.b));
     let json = serde_json::json!({
         "format": "weir-loadgen-compare", "format_version": 1,
         "command": crate::run::environment::command(),
         "commit": crate::run::environment::commit(),
         "a": a, "b": b, "rounds": found[0].len(),
-        "differences": differ, "rounds_left_out": left_out, "invalid_runs": invalid_runs, "compared": compared,
+        "differences": differ, "rounds_left_out": left_out, "invalid_runs": tally.invalid_runs(),
+        "runs": tally, "compared": compared,
     });
     output.write("compare.json", &pretty(&json))?;
     let items: String = notes

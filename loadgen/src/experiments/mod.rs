@@ -7,3 +7,4 @@ pub(crate) mod mix;
 pub(crate) mod plan;
 pub(crate) mod search;
 pub(crate) mod sweep;
+mod tally;

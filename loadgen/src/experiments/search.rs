@@ -19,6 +19,7 @@ use crate::report::{html, markdown};
 use crate::run::execute::execute;
 use crate::run::target::Target;
 use crate::session::Session;
+use crate::verdict::outcome::OWN_LIMIT;
 use crate::verdict::result::RunResult;
 use model::text::printable;
 use std::time::Duration;
@@ -163,21 +164,25 @@ struct Trial {
 /// Whether a run kept its objectives, and if not, why.
 pub(crate) fn judge(result: &RunResult) -> (TrialOutcome, String) {
     let verified = &result.verification;
-    if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0 {
+    if verified.lost + verified.duplicated + verified.out_of_order + verified.damaged > 0
+        || result.has_failed_verification()
+    {
         return (TrialOutcome::Fail, "records lost, duplicated, reordered or corrupt".to_owned());
     }
     let missed = result.objectives.iter().find(|objective| objective.outcome != "PASS");
     let growing = result.lag.groups.iter().find(|group| group.trend == "growing");
     let own = result.bottleneck.as_deref() == Some("generator");
     // A generator's delay makes latencies longer, never shorter: what passes with it passes without.
-    if own && missed.is_none() && growing.is_none() && result.throughput.schedule_met >= RATE_MET {
+    let is_complete = result.throughput.schedule_met >= RATE_MET && result.failed_records == 0;
+    if own && missed.is_none() && growing.is_none() && is_complete && result.lag.drain_s.is_some() {
         return (TrialOutcome::Pass, "passed despite generator delay".to_owned());
     }
     if own {
-        return (TrialOutcome::Invalid, "the generator was the bottleneck".to_owned());
+        let why = result.invalid.iter().find(|why| why.starts_with(OWN_LIMIT));
+        return (TrialOutcome::Invalid, why.map_or(OWN_LIMIT, String::as_str).to_owned());
     }
     if let Some(why) = result.invalid.first() {
-        let said = if result.throughput.schedule_met < RATE_MET {
+        let said = if !is_complete || result.is_result() {
             TrialOutcome::Fail
         } else {
             TrialOutcome::Invalid
@@ -368,6 +373,9 @@ pub(crate) async fn run(args: SearchArgs, session: Session) -> Result<ExitStatus
     let nothing = searching.trials.iter().all(|trial| trial.said == TrialOutcome::Invalid);
     Ok(match confirmed {
         _ if session.is_interrupted() => ExitStatus::Interrupted,
+        _ if searching.results.iter().any(RunResult::has_failed_verification) => {
+            ExitStatus::RecordsLostOrRepeated
+        }
         Some(_) => ExitStatus::Fine,
         None if too_few || nothing => ExitStatus::Inconclusive,
         None => ExitStatus::ObjectiveMissed,
@@ -440,6 +448,13 @@ fn report(
             format!("no rate was confirmed under {goal}; {best}; last trial: {why}")
         }
     };
+    let headline =
+        match searching.results.iter().filter(|run| run.has_failed_verification()).count() {
+            0 => headline,
+            count => {
+                format!("RECORDS WERE LOST, DUPLICATED OR CORRUPT in {count} trials; {headline}")
+            }
+        };
     let lowest_fail = trials
         .iter()
         .filter(|t| t.said == TrialOutcome::Fail)

@@ -113,18 +113,18 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    /// The medians of the valid runs, or of all if none is.
+    /// The medians of the runs that measured the cluster, also if it was overloaded, or else of all.
     fn of(values: Vec<(String, String)>, all: &[RunResult]) -> Self {
-        let valid: Vec<RunResult> = all.iter().filter(|r| r.invalid.is_empty()).cloned().collect();
-        let is_invalid = valid.is_empty();
-        let results = if is_invalid { all } else { &valid };
+        let valid: Vec<RunResult> = all.iter().filter(|r| r.is_result()).cloned().collect();
+        let is_invalid = all.iter().all(|run| !run.invalid.is_empty());
+        let results = if valid.is_empty() { all } else { &valid };
         let middle =
             |of: &dyn Fn(&RunResult) -> f64| median(&results.iter().map(of).collect::<Vec<_>>());
         let some = |of: &dyn Fn(&RunResult) -> Option<f64>| {
             let found: Vec<f64> = results.iter().filter_map(of).collect();
             (!found.is_empty()).then(|| median(&found))
         };
-        let worst = results.iter().max_by_key(|result| result.exit_code);
+        let worst = results.iter().max_by_key(|run| (run.has_failed_verification(), run.exit_code));
         Self {
             values,
             runs: results.len(),

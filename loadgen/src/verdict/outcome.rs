@@ -57,6 +57,10 @@ impl RunResult {
         !matches!(self.outcome(), Invalid | Unreachable | LoadgenFailed | Interrupted)
     }
 
+    pub(crate) fn has_failed_verification(&self) -> bool {
+        self.outcome() == Outcome::VerificationFailed
+    }
+
     /// Whether the cluster acknowledged less than the scheduled rate while loadgen kept its schedule.
     pub(crate) fn cluster_fell_behind(&self) -> bool {
         self.bottleneck.as_deref() == Some("cluster")

@@ -32,7 +32,7 @@ const NOT_THE_LOAD: [&str; 13] = [
 /// A chart per load, software and machine. `runs` has the newest run first.
 pub(super) fn section(runs: &[Run]) -> String {
     let mut by_load: BTreeMap<(String, String, String), Vec<f64>> = BTreeMap::new();
-    for Run { result, .. } in runs.iter().rev().filter(|run| run.result.invalid.is_empty()) {
+    for Run { result, .. } in runs.iter().rev().filter(|run| run.result.is_result()) {
         // A trend spans versions, but not products or cluster sizes.
         let (cluster, machine) = (&result.cluster, &result.environment);
         let setup = format!("{:?} {} {}", cluster.product, cluster.brokers, asked(&result.options));

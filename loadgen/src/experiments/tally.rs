@@ -1,0 +1,101 @@
+//! Counts how the runs of the two sides of a comparison ended, including the excluded ones.
+
+use crate::exit::ExitStatus;
+use crate::verdict::result::{Outcome, RunResult};
+
+const SIGNIFICANT: f64 = 0.05;
+
+/// The number of runs of A and of B with each ending.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
+pub(super) struct Tally {
+    /// Runs that say something about the cluster.
+    measured: [u32; 2],
+    /// Runs in which it did not keep up, was throttled or stopped responding.
+    fell_behind: [u32; 2],
+    failed_verification: [u32; 2],
+    /// Runs whose measurement was broken.
+    invalid: [u32; 2],
+}
+
+/// The chance that B gets at least this many of all failures if both sides are alike (Fisher).
+fn fisher([a, b]: [u32; 2], [runs_a, runs_b]: [u32; 2]) -> f64 {
+    let choose = |n: u32, k: u32| -> f64 {
+        (0..k).map(|at| f64::from(n.saturating_sub(at)) / f64::from(at + 1)).product()
+    };
+    let ways: f64 =
+        (b..=a + b).map(|of_b| choose(runs_b, of_b) * choose(runs_a, a + b - of_b)).sum();
+    ways / choose(runs_a + runs_b, a + b)
+}
+
+impl Tally {
+    pub(super) fn count(&mut self, side: usize, run: &RunResult) {
+        let is_gone = run.outcome() == Outcome::Unreachable;
+        if !run.is_result() && !is_gone {
+            self.invalid[side] += 1;
+            return;
+        }
+        self.measured[side] += 1;
+        self.fell_behind[side] += u32::from(is_gone || run.cluster_fell_behind());
+        self.failed_verification[side] += u32::from(run.has_failed_verification());
+    }
+
+    pub(super) fn invalid_runs(&self) -> u32 {
+        self.invalid.iter().sum()
+    }
+
+    /// The exit status that these counts demand, whatever the latencies are.
+    pub(super) fn ending(&self) -> Option<ExitStatus> {
+        let [(a, runs_a), (b, runs_b)] = [0, 1].map(|at| (self.fell_behind[at], self.measured[at]));
+        if self.failed_verification != [0, 0] {
+            Some(ExitStatus::RecordsLostOrRepeated)
+        } else if b * runs_a <= a * runs_b {
+            None
+        } else if fisher(self.fell_behind, self.measured) < SIGNIFICANT {
+            Some(ExitStatus::Regression)
+        } else {
+            Some(ExitStatus::Inconclusive)
+        }
+    }
+
+    /// One sentence for each side and kind of failure.
+    pub(super) fn findings(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (counts, what) in [
+            (self.failed_verification, "LOST, DUPLICATED, REORDERED OR CORRUPTED RECORDS"),
+            (self.fell_behind, "DID NOT KEEP UP"),
+            (self.invalid, "had an invalid measurement"),
+        ] {
+            for (at, side) in ["A", "B"].into_iter().enumerate().filter(|(at, _)| counts[*at] > 0) {
+                let runs = self.measured[at] + self.invalid[at];
+                lines.push(format!("{side} {what} in {} of {runs} runs.", counts[at]));
+            }
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ending(failures: [u32; 2], status: ExitStatus) -> Option<ExitStatus> {
+        let mut tally = Tally::default();
+        let bottleneck = Some("cluster".to_owned());
+        let failed = RunResult { exit_code: status as i32, bottleneck, ..RunResult::example() };
+        for (side, round) in (0..2).flat_map(|side| (0..6).map(move |round| (side, round))) {
+            let run = if round < failures[side] { failed.clone() } else { RunResult::example() };
+            tally.count(side, &run);
+        }
+        tally.ending()
+    }
+
+    #[test]
+    fn overload_of_b_is_a_regression_and_any_loss_fails() {
+        let overloaded = |failures| ending(failures, ExitStatus::Invalid);
+        assert_eq!(overloaded([0, 4]), Some(ExitStatus::Regression));
+        assert_eq!(overloaded([0, 2]), Some(ExitStatus::Inconclusive));
+        assert_eq!([[0, 0], [4, 0], [6, 6]].map(overloaded), [None; 3]);
+        let lost = ExitStatus::RecordsLostOrRepeated;
+        assert_eq!(ending([1, 0], lost), Some(lost));
+    }
+}
