@@ -604,9 +604,39 @@ pub fn put_topics_request<'t>(
     limits: FetchLimits,
     partitions: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
 ) {
+    put_rack_request(out, version, limits, "", partitions);
+}
+
+/// The client's side: as `put_topics_request`, for a consumer with this `client.rack`.
+pub fn put_rack_request<'t>(
+    out: &mut Vec<u8>,
+    version: i16,
+    limits: FetchLimits,
+    rack_id: &str,
+    partitions: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+) {
     let bytes_max = limits.partition_max_bytes;
     let asked = partitions.map(|(topic, ask)| FetchPartition::of_consumer(topic, ask, bytes_max));
-    put_partitions_request(out, version, limits, None, asked);
+    let request = FetchRequest { rack_id, ..sessionless(version, limits) };
+    put_any_request(out, version, &request, asked, &[]);
+}
+
+/// The fields of a consumer's request, without its partitions.
+fn sessionless(version: i16, limits: FetchLimits) -> FetchRequest<'static> {
+    FetchRequest {
+        replica_id: -1,
+        replica_epoch: -1,
+        max_wait_ms: limits.max_wait_ms,
+        min_bytes: limits.min_bytes,
+        max_bytes: limits.max_bytes,
+        isolation_level: i8::from(limits.read_committed),
+        session_id: 0,
+        session_epoch: FINAL_EPOCH,
+        rack_id: "",
+        topics: Reader::new(&[]),
+        forgotten: Reader::new(&[]),
+        version,
+    }
 }
 
 /// The client's side: a broker that copies what it asks for, and its session.
@@ -636,20 +666,8 @@ pub fn put_partitions_request<'t>(
         Replica { id: -1, epoch: -1, session_id: 0, session_epoch: FINAL_EPOCH, forgotten: &[] };
     let Replica { id: replica_id, epoch: replica_epoch, session_id, session_epoch, forgotten } =
         replica.unwrap_or(none);
-    let request = FetchRequest {
-        replica_id,
-        replica_epoch,
-        max_wait_ms: limits.max_wait_ms,
-        min_bytes: limits.min_bytes,
-        max_bytes: limits.max_bytes,
-        isolation_level: i8::from(limits.read_committed),
-        session_id,
-        session_epoch,
-        rack_id: "",
-        topics: Reader::new(&[]),
-        forgotten: Reader::new(&[]),
-        version,
-    };
+    let consumer = sessionless(version, limits);
+    let request = FetchRequest { replica_id, replica_epoch, session_id, session_epoch, ..consumer };
     put_any_request(out, version, &request, partitions, forgotten);
 }
 
@@ -672,6 +690,8 @@ pub struct Fetched<'a> {
     pub aborted: AbortedTransactions<'a>,
     /// Where the reader's log parts from the leader's.
     pub diverging: Option<EpochEnd>,
+    /// The broker from which a consumer should fetch instead (KIP-392).
+    pub preferred_replica: Option<i32>,
     /// Batches; the last may be cut.
     pub records: &'a [u8],
 }
@@ -748,9 +768,7 @@ pub fn read_response<'a>(
                 reader.i64()?;
                 reader.skip_tags(flexible)?;
             }
-            if version >= 11 {
-                reader.i32()?;
-            }
+            let preferred_replica = if version >= 11 { reader.i32()? } else { -1 };
             let records = reader.byte_string(flexible)?.unwrap_or_default();
             let mut diverging = None;
             reader.tags(flexible, |tag, field| {
@@ -769,6 +787,7 @@ pub fn read_response<'a>(
                 log_start_offset,
                 aborted,
                 diverging,
+                preferred_replica: (preferred_replica >= 0).then_some(preferred_replica),
                 records,
             });
         }

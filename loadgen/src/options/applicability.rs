@@ -43,6 +43,7 @@ enum Need {
     DurationInUse,
     NoRecordLimit,
     Consumers,
+    PollCommits,
     SeveralConsumers,
     LateGroups,
     ClassicGroup,
@@ -54,7 +55,7 @@ enum Need {
 use Need::{
     Agents, ClassicGroup, Consumers, DurationInUse, Embedded, External, Headers, LastingCluster,
     LateGroups, MeasuredObjectives, NoProfile, NoRecordLimit, NoReplay, NoShareGroup, NumberedKeys,
-    OpenLoop, Progress, Replay, SeveralConsumers,
+    OpenLoop, PollCommits, Progress, Replay, SeveralConsumers,
 };
 use Scope::{Cluster, Command, Run, SingleRun};
 
@@ -76,6 +77,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("broker-config", Cluster, &[Embedded]),
     ("io", Run, &[]),
     ("client-id", Run, &[]),
+    ("client-rack", Run, &[]),
     ("reconnect-every", Run, &[]),
     ("agents", Run, &[External]),
     ("agents-secret", Run, &[Agents]),
@@ -101,6 +103,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("producers", Run, &[]),
     ("acks", Run, &[]),
     ("enable-idempotence", Run, &[]),
+    ("prefer-idempotence", Run, &[]),
     ("transaction-duration-ms", Run, &[]),
     ("transactional-id", Run, &[]),
     ("abort-share", Run, &[]),
@@ -108,6 +111,7 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("batch-size", Run, &[]),
     ("compression-type", Run, &[]),
     ("partitioner", Run, &[]),
+    ("rack-aware-partitioner", Run, &[]),
     ("max-in-flight", Run, &[]),
     ("buffer-memory", Run, &[]),
     ("request-timeout-ms", Run, &[]),
@@ -127,6 +131,8 @@ const OPTIONS: &[(&str, Scope, &[Need])] = &[
     ("heartbeat-interval-ms", Run, &[Consumers, ClassicGroup]),
     ("max-poll-interval-ms", Run, &[Consumers, NoShareGroup]),
     ("auto-commit-interval-ms", Run, &[Consumers, NoShareGroup]),
+    ("commit-every-poll", Run, &[Consumers, NoShareGroup]),
+    ("max-poll-records", Run, &[Consumers, PollCommits]),
     ("isolation-level", Run, &[Consumers]),
     ("fetch-min-bytes", Run, &[Consumers]),
     ("fetch-max-wait-ms", Run, &[Consumers]),
@@ -192,6 +198,7 @@ impl Need {
                 "a run with --num-records has no fixed length; use --duration",
             ),
             Consumers => (run.consumer_count() > 0, "the run has no consumers; raise --consumers"),
+            PollCommits => (run.commit_every_poll, "only --commit-every-poll counts polls"),
             // The default number of consumers depends on the partitions of an existing topic.
             SeveralConsumers => (
                 run.consumer_count() > 1 || (run.consumers.is_none() && run.topic.is_some()),

@@ -92,6 +92,10 @@ pub(crate) struct Args {
     /// Client ID sent in requests
     #[arg(long, default_value = "loadgen", help_heading = "Cluster")]
     pub(crate) client_id: String,
+    /// Racks of the clients, as client.rack; the producers and consumers take them in turn. The
+    /// report shows the bytes that cross racks. Embedded brokers get the same racks
+    #[arg(long, value_name = "RACK[,..]", help_heading = "Cluster")]
+    pub(crate) client_rack: Option<String>,
     /// Reopen each connection at about this interval to simulate client churn. 0s disables this
     #[arg(long, default_value = "0s", value_parser = parse_duration, value_name = "TIME", help_heading = "Cluster")]
     #[serde(serialize_with = "duration_text")]
@@ -204,6 +208,10 @@ pub(crate) struct Args {
     /// --max-in-flight 5 or less
     #[arg(long, help_heading = "Producers")]
     pub(crate) enable_idempotence: bool,
+    /// Use idempotent producers unless --acks, --max-in-flight or --delivery-timeout-ms 0 rules
+    /// that out, as the Java client does by default
+    #[arg(long, help_heading = "Producers")]
+    pub(crate) prefer_idempotence: bool,
     /// Send records in transactions of this duration. 0 disables transactions. See also
     /// --isolation-level
     #[arg(long, default_value_t = 0, value_name = "MS", help_heading = "Producers")]
@@ -231,6 +239,10 @@ pub(crate) struct Args {
     /// the key like the Java client) [default: murmur2 with keys, else sticky]
     #[arg(long, value_enum, help_heading = "Producers")]
     pub(crate) partitioner: Option<Partitioner>,
+    /// Send records without keys only to partitions whose leader is in the producer's rack, as
+    /// partitioner.rack.aware (KIP-1123)
+    #[arg(long, help_heading = "Producers")]
+    pub(crate) rack_aware_partitioner: bool,
     /// Maximum number of in-flight requests per connection
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000), help_heading = "Producers")]
     pub(crate) max_in_flight: u32,
@@ -296,6 +308,12 @@ pub(crate) struct Args {
     /// Interval between offset commits. Consumers also commit at each rebalance and at the end
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(1..), help_heading = "Consumers")]
     pub(crate) auto_commit_interval_ms: u64,
+    /// Commit offsets after each poll that returns records, as the OpenMessaging Benchmark does
+    #[arg(long, help_heading = "Consumers")]
+    pub(crate) commit_every_poll: bool,
+    /// Maximum number of records in one poll of --commit-every-poll
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..), value_name = "N", help_heading = "Consumers")]
+    pub(crate) max_poll_records: u64,
     /// Consumer isolation level. read_committed hides records of open and aborted transactions
     #[arg(long, value_enum, default_value = "read_uncommitted", help_heading = "Consumers")]
     pub(crate) isolation_level: Isolation,
@@ -484,6 +502,11 @@ impl Args {
         settings
     }
 
+    /// The rack of the producer, consumer or embedded broker with this number.
+    pub(crate) fn rack_of(&self, number: usize) -> Option<&str> {
+        self.client_rack.as_ref()?.split(',').map(str::trim).cycle().nth(number)
+    }
+
     /// Members of all groups together.
     pub(crate) fn member_count(&self) -> usize {
         self.consumer_count() * self.groups as usize
@@ -502,7 +525,9 @@ impl Args {
 
     /// Whether brokers are to know a batch that comes again.
     pub(crate) fn is_idempotent(&self) -> bool {
-        self.enable_idempotence || self.is_transactional()
+        let is_possible =
+            self.acks == Acks::All && self.max_in_flight <= 5 && self.delivery_timeout_ms > 0;
+        self.enable_idempotence || self.is_transactional() || self.prefer_idempotence && is_possible
     }
 
     /// Whether records have keys.
@@ -594,6 +619,11 @@ impl Args {
     /// What contradicts itself, in words.
     pub(crate) fn check(&self) -> Result<(), String> {
         let wrong = |why: &str| Err(why.to_owned());
+        if self.rack_aware_partitioner
+            && (self.client_rack.is_none() || self.partitioner() == Partitioner::Murmur2)
+        {
+            return wrong("--rack-aware-partitioner needs --client-rack, and records without keys");
+        }
         if self.partitioner == Some(Partitioner::Murmur2) && !self.has_keys() {
             return wrong(
                 "--partitioner murmur2 requires keys; set --key, such as uniform:1000000",

@@ -157,6 +157,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
         .chain(quota_limit(result))
         .chain(own_limit(result))
         .chain(spoiled(result))
+        .chain(racks(result))
         .chain(skipped(result))
         .chain(backlog(result))
         .chain(cold_reads(result))
@@ -260,6 +261,19 @@ fn spoiled(result: &RunResult) -> Option<String> {
             lists.join("; ")
         )
     })
+}
+
+fn racks(result: &RunResult) -> Option<String> {
+    let racks = result.racks?;
+    let mb = |bytes: u64| format!("{:.1}", bytes as f64 / 1e6);
+    Some(format!(
+        "Between racks went {} of {} MB produced, {} of {} MB fetched, and {} MB of replication.",
+        mb(racks.produce_cross_rack_bytes),
+        mb(racks.produce_bytes),
+        mb(racks.fetch_cross_rack_bytes),
+        mb(racks.fetch_bytes),
+        mb(racks.replication_cross_rack_bytes)
+    ))
 }
 
 fn skipped(result: &RunResult) -> Option<String> {

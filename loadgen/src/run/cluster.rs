@@ -152,7 +152,10 @@ fn has_prefix(settings: &Settings, prefix: &str) -> bool {
     settings.iter().any(|(name, value)| name.starts_with(prefix) && value.is_some())
 }
 
-async fn metadata(connection: &mut Connection, topics: &[TopicView]) -> Option<MetadataResponse> {
+pub(super) async fn metadata(
+    connection: &mut Connection,
+    topics: &[TopicView],
+) -> Option<MetadataResponse> {
     let topic = |view: &TopicView| MetadataRequestTopic {
         name: Some(view.name.clone()),
         ..Default::default()

@@ -220,6 +220,11 @@ impl EmbeddedCluster {
         for (at, mut settings) in settings_of_each(count, doors.as_ref())?.into_iter().enumerate() {
             settings
                 .extend(args.io.iter().flat_map(|io| ["--weir.io", io.name()]).map(str::to_owned));
+            if let Some(rack) = args.rack_of(at) {
+                let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+                let added = ["--broker.rack", rack, "--replica.selector.class", selector];
+                settings.extend(added.map(str::to_owned));
+            }
             for setting in &args.broker_config {
                 let (key, value) = setting.split_once('=').expect("checked when parsed");
                 let name = format!("--{key}");

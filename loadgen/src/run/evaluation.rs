@@ -12,8 +12,8 @@ use crate::run::validity::{self, bottleneck, doubts};
 use crate::run::verification::verify;
 use crate::verdict::error_codes;
 use crate::verdict::result::{
-    Batches, FORMAT, FORMAT_VERSION, Lag, Latencies, LatencyFound, ProcessUsed, Resources,
-    RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
+    Batches, FORMAT, FORMAT_VERSION, Lag, Latencies, LatencyFound, ProcessUsed, RackTraffic,
+    Resources, RunResult, ThrottleFound, Throttling, Throughput, TransactionsFound,
 };
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::throttle::Throttled;
@@ -147,6 +147,12 @@ fn acknowledged_by_slot(found: &Measurements<'_>) -> Vec<u64> {
     acked
 }
 
+fn racks(produced: &ProducerOutcome, consumed: &Consumed) -> RackTraffic {
+    let mut traffic = produced.racks;
+    traffic.add(&consumed.total.racks);
+    traffic
+}
+
 fn errors(produced: &ProducerOutcome, consumed: &Consumed) -> BTreeMap<String, u64> {
     let mut errors = produced.errors.clone();
     for (kind, count) in &consumed.total.errors {
@@ -218,6 +224,7 @@ pub(crate) fn judge(mut found: Measurements<'_>) -> RunResult {
         transactions: args.is_transactional().then(|| transactions(&produced)),
         backlog: found.backlog.take(),
         cold_reads: found.cold_reads.take(),
+        racks: args.client_rack.as_ref().map(|_| racks(&produced, &consumed)),
         partitions: found.sampler.partitions(&acknowledged_by_slot(&found)),
         series: std::mem::take(&mut found.monitor.samples),
         heat: std::mem::take(&mut found.monitor.heat),

@@ -16,6 +16,7 @@ use crate::run::target::Target;
 use crate::run::topics::{Keeping, bootstrap, clean_up, delete_topics, settings_of, topics_of};
 use crate::run::{cluster, cold_reads, environment, registry};
 use crate::session::Session;
+use crate::terminal::status;
 use crate::verdict::result::{
     BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound, RunResult,
 };
@@ -26,7 +27,8 @@ use crate::workers::layout::Layout;
 use crate::workers::pool::{Job, WorkerPool};
 use crate::workers::producer::ProducerOutcome;
 use crate::workers::progress::{Interval, Progress, STOP_WITHIN, Window};
-use client::within;
+use crate::workers::racks::Racks;
+use client::{Connection, TopicView, within};
 use model::Compression;
 use runtime::clock::{self, Nanos};
 use runtime::{both, process, race, random, timer};
@@ -138,7 +140,8 @@ impl Ready {
         let topic_settings = settings_of(&mut connection, &views[0].name).await;
         let keeping = Keeping::of_all(&mut connection, args, &views).await;
         let cluster = cluster::identify(&mut connection, target, &views).await;
-        let mut layout = Layout::new(views);
+        let mut layout = Layout::new(views.clone());
+        layout.racks = racks(&mut connection, args, &views, &layout).await?;
         // A coordinator of agents connects to the leaders only to sample lag.
         if args.agents.is_none() || args.consumer_count() > 0 {
             let may_fail_over = cluster.replication_factor != Some(1);
@@ -212,6 +215,25 @@ impl Ready {
         let Job { layout, servers, run, progress, .. } = &self.job;
         LagSampler::new(&self.args, layout, servers, *run, progress, csv)
     }
+}
+
+/// The racks of the brokers, if the clients have one.
+async fn racks(
+    connection: &mut Connection,
+    args: &Args,
+    topics: &[TopicView],
+    layout: &Layout,
+) -> Result<Racks, Failure> {
+    let Some(own) = &args.client_rack else { return Ok(Racks::default()) };
+    let metadata = cluster::metadata(connection, topics).await;
+    let unknown = || Failure::unreachable("--client-rack: the cluster returned no metadata");
+    let racks = Racks::of(&metadata.ok_or_else(unknown)?, layout);
+    for rack in own.split(',').map(str::trim).filter(|rack| !racks.has_rack(rack)) {
+        status!(
+            "loadgen: no broker has broker.rack={rack}, so all bytes of its clients cross racks"
+        );
+    }
+    Ok(racks)
 }
 
 /// A record that the topic refuses is refused here, where it can be said what to do.

@@ -100,6 +100,7 @@ pub(super) fn merge_producers(parts: &[ProducerOutcome]) -> ProducerOutcome {
         ] {
             *total += part;
         }
+        total.racks.add(&part.racks);
         total.pace.add(&part.pace);
         total.thread.add(&part.thread);
         total.throttle.add(&part.throttle);
@@ -158,6 +159,7 @@ pub(super) fn merge_consumers(parts: Vec<ConsumerOutcome>) -> Consumed {
         }
         total.throttle.add(&part.throttle);
         total.thread.add(&part.thread);
+        total.racks.add(&part.racks);
         total.skipped_offsets.extend(part.skipped_offsets);
         total.anomalies.extend(part.anomalies);
         // What the members of a group saw, one after the other, must be everything.

@@ -80,6 +80,9 @@ pub(crate) struct RunResult {
     /// The outcome of `--cold-backlog`, if it was set.
     #[serde(default)]
     pub(crate) cold_reads: Option<ColdReadsFound>,
+    /// The traffic between racks, if `--client-rack` was set.
+    #[serde(default)]
+    pub(crate) racks: Option<RackTraffic>,
     pub(crate) partitions: Vec<PartitionFound>,
     /// One sample per second.
     pub(crate) series: Vec<Sample>,
@@ -237,6 +240,21 @@ pub(crate) struct ColdReadsFound {
     pub(crate) bytes_per_s: Option<f64>,
     /// Why the last request for the local log start offsets failed, if it did.
     pub(crate) error: Option<String>,
+}
+
+/// The bytes of the measurement, and those of them that went from one rack to another.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct RackTraffic {
+    /// The bytes of the batches in produce requests, including retries.
+    pub(crate) produce_bytes: u64,
+    /// Those that went to a broker outside the producer's rack.
+    pub(crate) produce_cross_rack_bytes: u64,
+    /// The bytes of fetch responses, without those of share groups.
+    pub(crate) fetch_bytes: u64,
+    /// Those that came from a broker outside the consumer's rack.
+    pub(crate) fetch_cross_rack_bytes: u64,
+    /// The produced bytes times the followers outside the leader's rack at the start of the run.
+    pub(crate) replication_cross_rack_bytes: u64,
 }
 
 /// An agent and the accuracy of its clock synchronization.

@@ -46,6 +46,8 @@ pub(super) struct Accumulator {
     /// When the linger time of each batch ends, with its slot and first sequence number.
     lingering: VecDeque<(Nanos, usize, u64)>,
     slot: usize,
+    /// The slots among which a rack-aware producer rotates. If it is empty, all slots take part.
+    local_slots: Vec<usize>,
     made: u64,
     /// Records wait for the cluster, or the time so lost is being made up for.
     pub(super) held_back: bool,
@@ -57,6 +59,11 @@ impl Accumulator {
         let producer = &outbox.producer;
         let args = &producer.args;
         let slots = producer.layout.slots();
+        let (layout, rack) = (&producer.layout, args.rack_of(producer.number));
+        let is_local = |slot: &usize| layout.racks.is_local(rack, &layout.leaders[*slot]);
+        let local_slots: Vec<usize> =
+            (0..slots).filter(|_| args.rack_aware_partitioner).filter(is_local).collect();
+        let first = producer.number * slots / args.producer_count().max(1) % slots;
         Self {
             partitioner: args.partitioner(),
             batch_size: (args.batch_size as usize).max(limits::BATCH_HEADER_BYTES),
@@ -66,7 +73,8 @@ impl Accumulator {
             contents: Contents::new(producer),
             transaction_starts: vec![0; slots],
             lingering: VecDeque::new(),
-            slot: producer.number * slots / args.producer_count().max(1) % slots,
+            slot: local_slots.get(first % local_slots.len().max(1)).copied().unwrap_or(first),
+            local_slots,
             made: 0,
             held_back: false,
             late_run: Run::default(),
@@ -163,7 +171,7 @@ impl Accumulator {
             && self.made > 0
             && queues[self.slot].open.is_empty()
         {
-            self.slot = (self.slot + 1) % layout.slots();
+            self.next_slot(layout.slots());
         }
         let batch = &queues[self.slot].open;
         let bytes =
@@ -171,7 +179,7 @@ impl Accumulator {
         if !batch.is_empty() && bytes > self.batch_size {
             outbox.seal(self.slot, &mut queues[self.slot], outcome);
             if self.partitioner == Partitioner::Sticky {
-                self.slot = (self.slot + 1) % layout.slots();
+                self.next_slot(layout.slots());
             }
         }
         let queue = &mut queues[self.slot];
@@ -204,9 +212,15 @@ impl Accumulator {
             outcome.sent_bytes += record_bytes as u64;
         }
         if self.partitioner == Partitioner::RoundRobin {
-            self.slot = (self.slot + 1) % layout.slots();
+            self.next_slot(layout.slots());
         }
         record_bytes as u64
+    }
+
+    fn next_slot(&mut self, slots: usize) {
+        let next = self.local_slots.partition_point(|slot| *slot <= self.slot);
+        let local = self.local_slots.get(next).or(self.local_slots.first());
+        self.slot = local.copied().unwrap_or((self.slot + 1) % slots);
     }
 
     /// When the next open batch has lingered long enough.

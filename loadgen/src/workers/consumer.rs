@@ -2,7 +2,7 @@
 
 use crate::histogram::Latency;
 use crate::options::args::{Args, GroupProtocol, OffsetReset};
-use crate::verdict::result::Anomaly;
+use crate::verdict::result::{Anomaly, RackTraffic};
 use crate::workers::layout::Layout;
 use crate::workers::leaders::KnownLeaders;
 use crate::workers::member::Member;
@@ -48,6 +48,7 @@ pub(crate) struct ConsumerOutcome {
     pub(crate) foreign: u64,
     pub(crate) foreign_bytes: u64,
     pub(crate) fetches: u64,
+    pub(crate) racks: RackTraffic,
     pub(crate) thread: ThreadLoad,
     pub(crate) throttle: Throttled,
     /// Offset resets after OFFSET_OUT_OF_RANGE.
@@ -301,7 +302,8 @@ impl Consumer {
         while valid && !over() {
             let fetchers = self.start_fetchers(leaders, &assigned, outcome);
             while !over() && !fetchers.has_moved() && !fetchers.has_timed_out(timeout) {
-                timer::sleep(Duration::from_millis(20).min(beat_every)).await;
+                let has_polled =
+                    fetchers.next_poll(Duration::from_millis(20).min(beat_every)).await;
                 let now = clock::now();
                 if !is_ready && !self.progress.has_begun() {
                     is_ready = member.is_settled().await;
@@ -318,7 +320,7 @@ impl Consumer {
                         Err(why) => outcome.borrow_mut().count(why),
                     }
                 }
-                if now >= commit_at {
+                if now >= commit_at || has_polled {
                     commit_at = now + commit_every;
                     if let Err(why) = member.commit(&positions()).await {
                         outcome.borrow_mut().count(why);
@@ -327,6 +329,7 @@ impl Consumer {
             }
             let has_timed_out = fetchers.has_timed_out(timeout);
             fetchers.stop().await;
+            fetchers.redirects.take().iter().for_each(|(slot, to)| leaders.redirect(*slot, to));
             if has_timed_out {
                 outcome.borrow_mut().count("fetch REQUEST_TIMED_OUT".to_owned());
                 leaders.refresh().await;

@@ -11,6 +11,7 @@ use crate::workers::reader;
 use crate::workers::throttle::FETCH_WAITS_FROM;
 use client::{Connection, end_offsets, start_offsets};
 use model::{ErrorCode, RecordBatch, TopicRef};
+use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::{race, timer};
@@ -20,12 +21,16 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use wire::ApiKey;
-use wire::fetch::{self, FetchAsk, FetchLimits};
+use wire::fetch::{self, FetchAsk, FetchLimits, Fetched};
 use wire::header::read_response_header;
 
 const BACKOFF: Duration = Duration::from_millis(100);
 /// How often a paused consumer checks whether it may continue.
 const PAUSE_POLL: Duration = Duration::from_millis(5);
+/// After a response of this size, the next fetch is sent before the records are verified.
+const PREFETCH_BYTES_MIN: usize = 256 * 1024;
+/// A slow coordinator gets one commit for several polls once this many are waiting.
+const POLLS_MAX: u64 = 100;
 
 /// The tasks that fetch one assignment from one set of leaders.
 #[derive(Default)]
@@ -40,10 +45,21 @@ pub(super) struct Fetchers {
     has_moved: Cell<bool>,
     /// For each leader, when the request in progress was started.
     waiting_since: Vec<Cell<Option<Nanos>>>,
+    /// Slots, each with the follower that its leader has named.
+    pub(super) redirects: RefCell<Vec<(usize, String)>>,
+    /// The polls whose commit is due, with `--commit-every-poll`.
+    polls: Cell<u64>,
+    polled: Notify,
     changed: Notify,
 }
 
 impl Fetchers {
+    /// Waits for a poll that has returned records, and returns false if there is none in time.
+    pub(super) async fn next_poll(&self, limit: Duration) -> bool {
+        let take = || self.polls.get().checked_sub(1).map(|rest| self.polls.set(rest));
+        timer::before(Some(clock::now() + limit), self.polled.until(take)).await.is_some()
+    }
+
     pub(super) fn has_moved(&self) -> bool {
         self.has_moved.get()
     }
@@ -89,6 +105,7 @@ impl Fetchers {
 }
 
 /// The partitions that one leader serves to one consumer.
+#[derive(Clone)]
 struct Partitions {
     /// Slots with their fetch positions, sorted by slot.
     positions: Vec<(usize, i64)>,
@@ -116,6 +133,10 @@ struct Received {
     throttle_time_ms: i32,
     /// Indexes into `Partitions`, with their errors.
     errors: Vec<(usize, ErrorCode)>,
+    /// Indexes into `Partitions`, with the ID of their preferred read replica.
+    redirects: Vec<(usize, i32)>,
+    /// The number of offsets by which the positions have advanced.
+    records: u64,
 }
 
 /// The state of the fetch loop for one leader.
@@ -123,6 +144,8 @@ struct Fetcher {
     leader: String,
     partitions: Partitions,
     connection: Option<Connection>,
+    /// The version of a request that was sent ahead, and whose response is still to be received.
+    prefetched: Option<i16>,
     throttled_until: Nanos,
     request: Vec<u8>,
     scratch: Vec<u8>,
@@ -148,6 +171,7 @@ impl Consumer {
                 leader,
                 partitions: Partitions::new(positions),
                 connection: None,
+                prefetched: None,
                 throttled_until: Nanos(0),
                 request: Vec::new(),
                 scratch: Vec::new(),
@@ -199,11 +223,79 @@ impl Consumer {
             let fetched = self.fetch_once(&mut fetcher, now, outcome, all).await;
             all.waiting_since[number].set(None);
             if let Err(why) = fetched {
-                fetcher.connection = None;
+                (fetcher.connection, fetcher.prefetched) = (None, None);
                 outcome.borrow_mut().count(why);
                 all.request_refresh();
                 timer::sleep(BACKOFF).await;
             }
+        }
+    }
+
+    /// Receives a response. With a backlog, the broker works on the next one while this is verified.
+    async fn next_response(
+        &self,
+        fetcher: &mut Fetcher,
+        now: Nanos,
+    ) -> Result<(i16, SharedBytes), String> {
+        let Fetcher { leader, partitions, connection, prefetched, request, .. } = fetcher;
+        if prefetched.is_none() && connection.as_ref().is_none_or(Connection::is_due_for_renewal) {
+            let opened = Connection::open(leader, &self.args.client()).await?;
+            connection.insert(opened).reuse_large_buffers();
+        }
+        let connection = connection.as_mut().expect("opened above");
+        let settings = (self.limits(), self.args.rack_of(self.number).unwrap_or_default());
+        let mut send = async |connection: &mut Connection, partitions: &Partitions| {
+            let asked = partitions.to_fetch(now).map(|position| self.ask_for(position));
+            reader::send(connection, request, settings, asked).await
+        };
+        let version = match prefetched.take() {
+            Some(version) => version,
+            None => send(connection, partitions).await?,
+        };
+        let frame = connection.receive().await?;
+        let is_due = frame.len() >= PREFETCH_BYTES_MIN
+            && self.args.record_delay_ns() == 0
+            && !connection.is_due_for_renewal();
+        if is_due && let Some(next) = self.positions_after(&frame, version, partitions) {
+            *prefetched = Some(send(connection, &next).await?);
+        }
+        Ok((version, frame))
+    }
+
+    /// The positions after a response, unless it has anything but records.
+    fn positions_after(
+        &self,
+        frame: &[u8],
+        version: i16,
+        before: &Partitions,
+    ) -> Option<Partitions> {
+        let (_, body) = read_response_header(frame, ApiKey::Fetch, version).ok()?;
+        let (mut after, mut is_plain) = (before.clone(), fetch::throttle_time_ms(body).ok()? == 0);
+        let top = fetch::read_response(body, version, |part| {
+            is_plain &= part.error == ErrorCode::None && part.preferred_replica.is_none();
+            let Some(at) = self.index_of(&part, before) else { return };
+            let mut rest = part.records;
+            while let Ok((batch, tail)) = RecordBatch::split_first(rest) {
+                let position = &mut after.positions[at].1;
+                (rest, after.first) = (tail, at + 1);
+                *position = batch.last_offset().0.saturating_add(1).max(*position);
+            }
+        });
+        (top.ok()? == ErrorCode::None && is_plain).then_some(after)
+    }
+
+    fn index_of(&self, part: &Fetched<'_>, partitions: &Partitions) -> Option<usize> {
+        let TopicRef::Name(topic) = part.topic else { return None };
+        let slot = self.layout.slot_of(topic, part.partition)?;
+        partitions.positions.binary_search_by_key(&slot, |(slot, _)| *slot).ok()
+    }
+
+    fn count_racks(&self, broker: &str, bytes: usize, outcome: &mut ConsumerOutcome) {
+        let rack = self.args.rack_of(self.number);
+        if rack.is_some() && self.progress.window().contains(clock::now()) {
+            let crosses = !self.layout.racks.is_local(rack, broker);
+            outcome.racks.fetch_bytes += bytes as u64;
+            outcome.racks.fetch_cross_rack_bytes += bytes as u64 * u64::from(crosses);
         }
     }
 
@@ -214,17 +306,26 @@ impl Consumer {
         outcome: &RefCell<ConsumerOutcome>,
         all: &Fetchers,
     ) -> Result<(), String> {
-        let Fetcher { leader, partitions, connection, throttled_until, request, scratch } = fetcher;
-        if connection.as_ref().is_none_or(Connection::is_due_for_renewal) {
-            *connection = Some(Connection::open(leader, &self.args.client()).await?);
-        }
-        let connection = connection.as_mut().expect("opened above");
-        let asked = partitions.to_fetch(now).map(|position| self.ask_for(position));
-        let (version, frame) = reader::ask(connection, request, self.limits(), asked).await?;
-        let Received { throttle_time_ms, errors } = {
+        let (version, frame) = self.next_response(fetcher, now).await?;
+        let Fetcher { leader, partitions, connection, throttled_until, scratch, .. } = fetcher;
+        let connection = connection.as_mut().expect("it has received the response");
+        let Received { throttle_time_ms, errors, redirects, records } = {
             let outcome = &mut outcome.borrow_mut();
+            self.count_racks(leader, frame.len(), outcome);
             self.on_response(&frame, version, partitions, scratch, outcome, &all.busy_until)?
         };
+        if self.args.commit_every_poll && records > 0 {
+            let polls = all.polls.get() + records.div_ceil(self.args.max_poll_records);
+            all.polls.set(polls.min(POLLS_MAX));
+            all.polled.notify();
+        }
+        for (at, id) in redirects {
+            let unknown = || format!("fetch: the preferred read replica {id} is unknown");
+            let address = self.layout.racks.address_of(id).ok_or_else(unknown)?;
+            all.redirects.borrow_mut().push((partitions.positions[at].0, address.to_owned()));
+            partitions.backoff_until[at] = clock::now() + BACKOFF;
+            all.has_moved.set(true);
+        }
         if throttle_time_ms > 0 {
             let (throttle, window) = (&mut outcome.borrow_mut().throttle, self.progress.window());
             let until = throttle.record(throttle_time_ms, clock::now(), *throttled_until, window);
@@ -299,19 +400,17 @@ impl Consumer {
         let (_, body) = read_response_header(frame, ApiKey::Fetch, version).map_err(malformed)?;
         let throttle_time_ms = fetch::throttle_time_ms(body).map_err(malformed)?;
         let (mut taker, mut errors) = (self.taker(scratch), Vec::new());
+        let (mut redirects, mut records) = (Vec::new(), 0);
         taker.busy_until = busy_until.get();
         let top = fetch::read_response(body, version, |part| {
-            let TopicRef::Name(topic) = part.topic else { return };
-            let Some(slot) = self.layout.slot_of(topic, part.partition) else { return };
-            let Ok(at) = partitions.positions.binary_search_by_key(&slot, |(slot, _)| *slot) else {
-                return;
-            };
+            let Some(at) = self.index_of(&part, partitions) else { return };
+            redirects.extend(part.preferred_replica.map(|id| (at, id)));
             if part.error != ErrorCode::None {
                 errors.push((at, part.error));
                 return;
             }
             let position = &mut partitions.positions[at];
-            let mut rest = part.records;
+            let ((slot, from), mut rest) = (*position, part.records);
             taker.aborted.clear();
             taker.aborted.extend(part.aborted.map(|gone| (gone.producer_id, gone.first_offset)));
             // The last batch may be truncated. The next fetch returns it whole.
@@ -320,11 +419,12 @@ impl Consumer {
                 taker.take_batch(batch, position, outcome);
                 partitions.first = at + 1;
             }
+            records += position.1.abs_diff(from);
             self.place(slot).position.store(position.1, Relaxed);
         });
         busy_until.set(taker.busy_until);
         match top.map_err(malformed)? {
-            ErrorCode::None => Ok(Received { throttle_time_ms, errors }),
+            ErrorCode::None => Ok(Received { throttle_time_ms, errors, redirects, records }),
             error => Err(format!("fetch {}", error.name())),
         }
     }

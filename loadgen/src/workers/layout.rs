@@ -1,9 +1,10 @@
 //! Numbers all partitions of a run's topics consecutively. Such a number is called a slot.
 
+use crate::workers::racks::Racks;
 use client::TopicView;
 
 /// Maps slots to topic partitions.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Layout {
     pub(crate) topics: Vec<String>,
     /// Per slot, its leader's HOST:PORT when the run began.
@@ -11,12 +12,12 @@ pub(crate) struct Layout {
     /// Per topic, its first slot; at the end, the number of all.
     first: Vec<usize>,
     topic_of: Vec<usize>,
+    pub(crate) racks: Racks,
 }
 
 impl Layout {
     pub(crate) fn new(views: Vec<TopicView>) -> Self {
-        let mut layout =
-            Self { topics: Vec::new(), leaders: Vec::new(), first: vec![0], topic_of: Vec::new() };
+        let mut layout = Self { first: vec![0], ..Self::default() };
         for (number, view) in views.into_iter().enumerate() {
             layout.topic_of.resize(layout.topic_of.len() + view.leaders.len(), number);
             layout.leaders.extend(view.leaders);

@@ -41,6 +41,11 @@ impl KnownLeaders {
         self.update(found.unwrap_or_default())
     }
 
+    /// Fetches a slot from a follower (KIP-392), until the next refresh.
+    pub(super) fn redirect(&self, slot: usize, address: &str) {
+        address.clone_into(&mut self.by_slot.borrow_mut()[slot]);
+    }
+
     fn update(&self, found: Leaders) -> Vec<usize> {
         let (mut by_slot, mut changed) = (self.by_slot.borrow_mut(), Vec::new());
         for ((topic, partition), leader) in found {

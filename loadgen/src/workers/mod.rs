@@ -17,6 +17,7 @@ pub(crate) mod pool;
 pub(crate) mod producer;
 pub(crate) mod producer_loop;
 pub(crate) mod progress;
+pub(crate) mod racks;
 pub(crate) mod reader;
 pub(crate) mod reread;
 pub(crate) mod sender;

@@ -4,6 +4,7 @@ use crate::histogram::Latency;
 use crate::load::payload::Payloads;
 use crate::load::schedule::Schedule;
 use crate::options::args::Args;
+use crate::verdict::result::RackTraffic;
 use crate::workers::layout::Layout;
 use crate::workers::pace::Pace;
 use crate::workers::progress::{Interval, Progress};
@@ -64,6 +65,7 @@ pub(crate) struct ProducerOutcome {
     pub(crate) acked_of_warmup: u64,
     /// Records that were put into their first request within the window, whenever scheduled.
     pub(crate) sent_in_window: u64,
+    pub(crate) racks: RackTraffic,
     pub(crate) pace: Pace,
     pub(crate) thread: ThreadLoad,
     /// Planned in the warm-up and still not handed over when the window opened: given up then.

@@ -27,14 +27,24 @@ pub(crate) async fn ask<'t>(
     limits: FetchLimits,
     asked: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
 ) -> Result<(i16, SharedBytes), String> {
+    let version = send(connection, out, (limits, ""), asked).await?;
+    Ok((version, connection.receive().await?))
+}
+
+/// Sends a fetch request of a consumer in this rack, and returns its version.
+pub(super) async fn send<'t>(
+    connection: &mut Connection,
+    out: &mut Vec<u8>,
+    (limits, rack): (FetchLimits, &str),
+    asked: impl Iterator<Item = (TopicRef<'t>, FetchAsk)> + Clone,
+) -> Result<i16, String> {
     let version = connection.version(ApiKey::Fetch, FETCH_VERSION_MAX)?;
     out.clear();
     connection.begin(out, ApiKey::Fetch, version);
-    fetch::put_topics_request(out, version, limits, asked);
+    fetch::put_rack_request(out, version, limits, rack, asked);
     finish_frame(out, 0, 0);
     let sent = connection.socket.send(&mut vec![SharedBytes::copy_of(out)]).await;
-    sent.map_err(|error| error.to_string())?;
-    Ok((version, connection.receive().await?))
+    sent.map(|()| version).map_err(|error| error.to_string())
 }
 
 /// Visits the batches of a partition that hold the offsets from `from` to the one before `to`.

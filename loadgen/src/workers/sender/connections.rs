@@ -156,7 +156,7 @@ impl BatchSender {
                 continue;
             }
             let socket = self.encode(&lane, &batches, &mut pieces);
-            let sent_at = self.count_request(&mut batches);
+            let sent_at = self.count_request(&lane, &mut batches);
             if args.acks.code() == 0 {
                 let sent = socket.send(&mut pieces).await.is_ok();
                 for batch in batches {
@@ -192,8 +192,12 @@ impl BatchSender {
     }
 
     /// Counts a request and the records that it sends for the first time. Returns the time.
-    fn count_request(&self, batches: &mut [SealedBatch]) -> Nanos {
+    fn count_request(&self, lane: &Lane, batches: &mut [SealedBatch]) -> Nanos {
         let (now, mut records) = (clock::now(), 0);
+        if self.producer.args.client_rack.is_some() && self.producer.progress.window().contains(now)
+        {
+            self.count_racks(lane, batches);
+        }
         for batch in batches {
             if !std::mem::replace(&mut batch.was_sent, true) {
                 records += batch.planned.len() as u64;
@@ -204,6 +208,18 @@ impl BatchSender {
         outcome.sent_in_window += if progress.window().contains(now) { records } else { 0 };
         progress.sent.fetch_add(records, Relaxed);
         now
+    }
+
+    fn count_racks(&self, lane: &Lane, batches: &[SealedBatch]) {
+        let (racks, traffic) = (&self.producer.layout.racks, &mut self.outcome.borrow_mut().racks);
+        let crosses =
+            !racks.is_local(self.producer.args.rack_of(self.producer.number), &lane.address);
+        for batch in batches {
+            let bytes = batch.bytes.len() as u64;
+            traffic.produce_bytes += bytes;
+            traffic.produce_cross_rack_bytes += bytes * u64::from(crosses);
+            traffic.replication_cross_rack_bytes += bytes * racks.remote_followers(batch.slot);
+        }
     }
 
     /// Adds the request for these batches to `pieces`, and returns the connection's socket.
