@@ -66,9 +66,19 @@ impl FromStr for CommandConfig {
 
     /// Reads a properties file with the names of the Java client or of librdkafka.
     fn from_str(path: &str) -> Result<Self, String> {
+        let bytes = std::fs::read(path).map_err(|error| error.to_string());
+        let entries = bytes.and_then(|bytes| parse_client_file(&bytes));
+        Self::of(path, entries.map_err(|why| format!("{path}: {why}"))?)
+    }
+}
+
+impl CommandConfig {
+    /// Reads the entries of such a file. `path` names its origin.
+    ///
+    /// # Errors
+    /// The message names the invalid setting and the remedy.
+    pub fn of(path: &str, entries: Vec<properties::Entry>) -> Result<Self, String> {
         let named = |why: String| format!("{path}: {why}");
-        let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
-        let entries = parse_client_file(&bytes).map_err(named)?;
         let unused = unused(&entries);
         let settings = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
         let (mut settings, provided) = normalize(settings).map_err(named)?;

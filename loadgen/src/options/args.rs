@@ -6,6 +6,7 @@ use crate::load::recording::Recording;
 use crate::load::schedule::{Arrivals, Plan, Profile};
 use crate::load::sizes::Sizes;
 use crate::load::{Rate, Warmup, number, require_unit, seconds};
+use crate::options::client_security;
 use crate::options::faults::{self, Fault};
 use crate::options::io;
 use crate::options::pids::Pids;
@@ -55,6 +56,7 @@ pub(crate) struct Args {
     pub(crate) bootstrap_server: Option<String>,
     /// Kafka client properties file for TLS or SASL (security.protocol, ssl.*, sasl.*)
     #[arg(long, env = variable("LOADGEN_COMMAND_CONFIG"), value_name = "FILE", help_heading = "Cluster")]
+    #[arg(value_parser = client_security::parse)]
     #[serde(serialize_with = "file_of")]
     pub(crate) command_config: Option<CommandConfig>,
     /// Topic to use; created if it does not exist [default: loadgen-RUN, deleted afterwards]

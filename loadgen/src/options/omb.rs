@@ -2,11 +2,17 @@
 //! that would change the load and has no counterpart is refused, and a small difference causes a note.
 
 use crate::options::properties::{Pairs, Translation, pairs_of, translate};
+use client::is_security_setting;
 use model::text::redacted;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+/// In `--command-config`, this precedes the path of a driver file.
+pub(super) const DRIVER: &str = "driver:";
+const SECTIONS: [&str; 3] = ["commonConfig", "consumerConfig", "producerConfig"];
+/// A fork of the benchmark commits at most once in this time.
+const COMMIT_LINGER: &str = "offsetCommitLingerMs";
 /// The limit of `--producers` and `--consumers`.
 const CLIENTS_MAX: u64 = 100_000;
 /// Fields of the benchmark and its forks that do not change the load.
@@ -104,6 +110,14 @@ impl Fields {
             )),
         }
     }
+}
+
+/// The text of a file, without a byte order mark and with line feeds as line ends.
+pub(super) fn read_text(path: &str) -> Result<String, String> {
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("the file is not UTF-8 text; save it with that encoding")?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 fn environment(name: &str) -> Option<String> {
@@ -239,8 +253,35 @@ fn payload(workload: &Path, name: &str) -> Result<PathBuf, String> {
     })
 }
 
+/// The behaviour of the benchmark, and of its Java client 3.6, where a driver sets nothing else.
+fn upstream_defaults(pairs: &mut Pairs) -> Translation {
+    let value =
+        |name: &str| Some(pairs.iter().rfind(|pair| pair.0 == name)?.1.to_ascii_lowercase());
+    let mut to = Translation::default();
+    to.set("linger-ms", 0);
+    to.flags.extend(value("enable.idempotence").is_none().then(|| "--prefer-idempotence".into()));
+    match (value("enable.auto.commit").as_deref(), value(COMMIT_LINGER).filter(|ms| ms != "0")) {
+        (Some("true"), _) => {}
+        (_, Some(ms)) => to.set("auto-commit-interval-ms", ms),
+        (_, None) => to.flags.push("--commit-every-poll".to_owned()),
+    }
+    pairs.retain(|(name, _)| name != COMMIT_LINGER);
+    to
+}
+
+/// The TLS and SASL settings of a driver.
+pub(super) fn security(text: &str) -> Result<Pairs, String> {
+    let (mut fields, mut pairs) = (Fields::parse(text, &environment)?, Pairs::new());
+    for name in SECTIONS {
+        pairs.extend(
+            fields.properties(name)?.into_iter().filter(|pair| is_security_setting(&pair.0)),
+        );
+    }
+    Ok(pairs)
+}
+
 /// Translates a file of the benchmark's Kafka driver, or of Redpanda's, which has the same fields.
-pub(crate) fn driver(text: &str) -> Result<Translation, String> {
+pub(crate) fn driver(text: &str, path: &str) -> Result<Translation, String> {
     let mut fields = Fields::parse(text, &environment)?;
     if let Some(class) = fields.text("driverClass")?
         && !["kafka", "redpanda"].iter().any(|name| class.to_ascii_lowercase().contains(name))
@@ -248,12 +289,23 @@ pub(crate) fn driver(text: &str) -> Result<Translation, String> {
         return Err(format!("driverClass {class}: only the Kafka driver is supported"));
     }
     let mut pairs = Pairs::new();
-    for name in ["commonConfig", "consumerConfig", "producerConfig"] {
-        let section = fields.properties(name)?;
+    let mut is_secured = false;
+    for name in SECTIONS {
+        let mut section = fields.properties(name)?;
+        is_secured |= section.iter().any(|(name, value)| {
+            name == "security.protocol" && !value.eq_ignore_ascii_case("PLAINTEXT")
+        });
+        section.retain(|(name, _)| !is_security_setting(name));
         translate(&section).map_err(|why| format!("{name}: {why}"))?;
         pairs.extend(section);
     }
-    let mut to = translate(&pairs)?;
+    let mut to = upstream_defaults(&mut pairs);
+    let given = translate(&pairs)?;
+    to.flags.extend(given.flags);
+    to.notes.extend(given.notes);
+    if is_secured {
+        to.set("command-config", format!("{DRIVER}{path}"));
+    }
     if let Some(factor) = fields.number("replicationFactor")? {
         to.set("replication-factor", factor);
     }
@@ -267,6 +319,28 @@ pub(crate) fn driver(text: &str) -> Result<Translation, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn driver(text: &str) -> Result<Translation, String> {
+        super::driver(text, "d.yaml")
+    }
+
+    #[test]
+    fn a_driver_gets_the_commits_and_the_defaults_of_the_upstream_benchmark() {
+        let flags = |text: &str| driver(text).unwrap().flags.join(" ");
+        assert_eq!(
+            flags("consumerConfig: enable.auto.commit=false"),
+            "--linger-ms=0 --prefer-idempotence --commit-every-poll"
+        );
+        assert_eq!(
+            flags(
+                "consumerConfig: offsetCommitLingerMs=5000\nproducerConfig: enable.idempotence=false"
+            ),
+            "--linger-ms=0 --auto-commit-interval-ms=5000"
+        );
+        let secured = "commonConfig: |\n  security.protocol=SASL_SSL\n  group.id=a\n";
+        assert!(flags(secured).ends_with("--command-config=driver:d.yaml"));
+        assert_eq!(security(secured).unwrap(), [("security.protocol".into(), "SASL_SSL".into())]);
+    }
 
     fn read(text: &str) -> Result<Translation, String> {
         workload(text, Path::new("w.yaml"), false)

@@ -32,7 +32,9 @@ impl Translation {
 }
 
 /// Properties with a flag that takes the same value.
-const FLAGS: [(&str, &str); 15] = [
+const FLAGS: [(&str, &str); 17] = [
+    ("client.rack", "client-rack"),
+    ("max.poll.records", "max-poll-records"),
     ("bootstrap.servers", "bootstrap-server"),
     ("client.id", "client-id"),
     ("request.timeout.ms", "request-timeout-ms"),
@@ -82,20 +84,8 @@ const WITHOUT_EFFECT: [&str; 23] = [
     "value.deserializer",
     "value.serializer",
 ];
-/// Properties that tune Kafka's client in a way that loadgen lacks. They cause a note.
-const WITHOUT_COUNTERPART: [&str; 11] = [
-    "client.rack",
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.zstd.level",
-    "fetch.max.bytes",
-    "max.poll.records",
-    "partitioner.adaptive.partitioning.enable",
-    "partitioner.availability.timeout.ms",
-    "receive.buffer.bytes",
-    "send.buffer.bytes",
-    "transaction.timeout.ms",
-];
+/// The partitioners of Kafka's client that behave like its default.
+const DEFAULT_PARTITIONERS: [&str; 2] = [".DefaultPartitioner", ".UniformStickyPartitioner"];
 
 /// Resolves the placeholders of the entries, and keeps their order.
 pub(crate) fn pairs_of(entries: Vec<Entry>) -> Result<Pairs, String> {
@@ -114,7 +104,7 @@ pub(crate) fn pairs_of_file(bytes: &[u8]) -> Result<Pairs, String> {
     Ok(pairs)
 }
 
-/// Translates client properties, and refuses those that loadgen does not know.
+/// Translates client properties. One that does not apply causes a note.
 pub(crate) fn translate(pairs: &[(String, String)]) -> Result<Translation, String> {
     let mut translation = Translation::default();
     for (at, (name, value)) in pairs.iter().enumerate() {
@@ -147,14 +137,28 @@ fn translate_one(name: &str, value: &str, to: &mut Translation) -> Result<(), St
         ("partitioner.class", ..) if value.ends_with(".RoundRobinPartitioner") => {
             to.set("partitioner", "round-robin");
         }
-        _ if WITHOUT_EFFECT.iter().any(matches) => {}
-        _ if WITHOUT_COUNTERPART.contains(&name) => {
-            to.notes.push(format!("ignoring {name}, because loadgen's client has no such setting"));
+        ("partitioner.class", ..)
+            if DEFAULT_PARTITIONERS.iter().any(|one| value.ends_with(one)) =>
+        {
+            to.flags.extend(
+                value.ends_with("StickyPartitioner").then(|| "--partitioner=sticky".into()),
+            );
         }
+        ("partitioner.class" | "transactional.id", ..) => {
+            return Err(format!(
+                "{shown} changes the load in a way that loadgen cannot; remove it"
+            ));
+        }
+        ("partitioner.rack.aware", ..) => {
+            to.flags.extend((keyword == "true").then(|| "--rack-aware-partitioner".to_owned()));
+        }
+        _ if WITHOUT_EFFECT.iter().any(matches) => {}
         _ if is_security_setting(name) => {
             return Err(format!("{shown}: move this property to a --command-config file"));
         }
-        _ => return Err(format!("{shown} is not supported; remove it")),
+        _ => {
+            to.notes.push(format!("ignoring {shown}, because loadgen's client has no such setting"))
+        }
     }
     Ok(())
 }
@@ -175,7 +179,9 @@ mod tests {
         assert!(found.notes.len() == 1 && found.notes[0].contains("send.buffer.bytes"));
         let found = translated("enable.idempotence=true enable.idempotence=false retries=0");
         assert_eq!(found.unwrap().flags, ["--delivery-timeout-ms=0"]);
-        for bad in ["interceptor.classes=a", "enable.idempotence=yes", "partitioner.class=Mine"] {
+        let found = translated("group.id=a schema.registry.url=b interceptor.classes=c").unwrap();
+        assert!(found.flags.is_empty() && found.notes.len() == 3, "{found:?}");
+        for bad in ["enable.idempotence=yes", "partitioner.class=Mine"] {
             let why = translated(bad).unwrap_err();
             assert!(why.contains(bad.split('=').next().unwrap()), "{why}");
         }

@@ -60,9 +60,9 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     for flag in FILES.into_iter().filter(|flag| given::find(command, &flag[2..]).is_some()) {
         for path in files_of(&args, flag) {
             let file = format!("{flag} {path}");
-            let translation = read_text(&path).and_then(|text| match flag {
+            let translation = omb::read_text(&path).and_then(|text| match flag {
                 "--scenario" => of_toml(&text, command),
-                "--driver" => omb::driver(&text),
+                "--driver" => omb::driver(&text, &path),
                 _ => omb::workload(&text, Path::new(&path), command.get_name() == "search"),
             });
             let Translation { flags, notes } =
@@ -85,14 +85,6 @@ pub(crate) fn expand(args: Vec<OsString>, command: &clap::Command) -> Result<Exp
     line.splice(at..at, files.iter().flat_map(|(_, flags)| flags).map(OsString::from));
     redaction::register(&line);
     Ok(Expanded { line, files })
-}
-
-/// The text of a file, without a byte order mark and with line feeds as line ends.
-fn read_text(path: &str) -> Result<String, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("the file is not UTF-8 text; save it with that encoding")?;
-    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// What an earlier plan was asked for: it holds, but for what is asked now.
