@@ -200,7 +200,7 @@ pub(crate) struct Args {
     #[arg(long, help_heading = "Load")]
     pub(crate) seed: Option<u64>,
 
-    /// Number of producers [default: the smaller of cores and partitions]
+    /// Number of producers [default: the smaller of cores and partitions; with --agents, their cores]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), help_heading = "Producers")]
     pub(crate) producers: Option<u32>,
     /// Acknowledgements that the producer requires

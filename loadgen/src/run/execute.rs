@@ -21,7 +21,7 @@ use crate::verdict::result::{
     BacklogFound, ClusterFound, ColdReadsFound, CopiesFound, Environment, FaultFound, RunResult,
 };
 use crate::workers::advertised::with_reachable_leaders;
-use crate::workers::agent::Coordinator;
+use crate::workers::agent::{self, Coordinator};
 use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
 use crate::workers::pool::{Job, WorkerPool};
@@ -152,6 +152,9 @@ impl Ready {
         let schema_id = registry::register(args, &layout.topics).await?;
         let mut args = args.clone();
         args.partitions = i32::try_from(layout.span_of(0).1).unwrap_or(i32::MAX);
+        if let Some(agents) = args.agents.as_ref().filter(|_| args.producers.is_none()) {
+            args.producers = Some(agent::default_producers(agents, &args, layout.slots()).await?);
+        }
         check_record_size(&args, &topic_settings)?;
         check_open_files(&args, &layout)?;
         let args = Arc::new(args);

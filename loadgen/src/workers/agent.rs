@@ -8,13 +8,12 @@
 use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
 use crate::options::args::Args;
-use crate::options::flags::with_flags;
-use crate::options::scenario;
 use crate::redaction;
 use crate::secure_channel::{Channel, Secret};
 use crate::session::Session;
-use crate::terminal::print_line;
+use crate::terminal::{print_line, status};
 use crate::verdict::result::AgentClock;
+use crate::workers::agent_inputs::{Copies, Inputs};
 use crate::workers::consumer::ConsumerOutcome;
 use crate::workers::layout::Layout;
 use crate::workers::pool::{Job, WorkerPool};
@@ -43,8 +42,8 @@ const TELL_EVERY: Duration = Duration::from_millis(100);
 const ENDED_WITHIN: Duration = Duration::from_secs(4);
 /// An agent looks after its threads this often.
 const TURN: Duration = Duration::from_millis(1);
-/// A longer frame is none of ours: whoever reaches an agent's port may send anything.
-const ASK_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// The largest request, which includes the run's files.
+const ASK_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// What an agent found in a long run is longer.
 const TELL_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// An agent that is silent for longer is gone.
@@ -65,6 +64,8 @@ pub(crate) struct AgentArgs {
 /// A message from the coordinator to an agent.
 #[derive(serde::Serialize, serde::Deserialize)]
 enum AgentRequest {
+    /// Asks for the number of cores, and ends the connection.
+    Cores,
     Ping(u64),
     Prepare(Box<Share>),
     Produce {
@@ -83,7 +84,7 @@ enum AgentRequest {
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Share {
     version: String,
-    flags: Vec<String>,
+    inputs: Inputs,
     layout: Layout,
     run: u64,
     seed: u64,
@@ -98,6 +99,7 @@ struct Share {
 /// A message from an agent to the coordinator.
 #[derive(serde::Serialize, serde::Deserialize)]
 enum AgentResponse {
+    Cores(usize),
     Pong(u64, u64),
     Prepared,
     Progress(Box<AgentProgress>),
@@ -114,6 +116,8 @@ struct AgentProgress {
     failed: u64,
     consumed: u64,
     ready: u64,
+    /// The CPU time since the run was prepared, in user mode and in the kernel.
+    cpu_us: [u64; 2],
     refused: Option<String>,
     /// What moved: place, position, planned time of the last record on the run's clock.
     places: Vec<(usize, i64, u64)>,
@@ -216,7 +220,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
             continue;
         };
         let peer = socket.peer_address().map_or_else(|| "?".to_owned(), |peer| peer.to_string());
-        say(format!("{peer} conducts"));
+        say(format!("{peer} has connected"));
         let opened = within(ANSWER_WITHIN, Channel::accept(socket, &secret)).await;
         let opened = opened.unwrap_or_else(|| Err("the peer sent no message".to_owned()));
         let done = match opened {
@@ -224,7 +228,7 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
             Err(why) => Err(why),
         };
         match done {
-            Ok(()) => say(format!("{peer} finished its run")),
+            Ok(()) => say(format!("{peer} has finished")),
             Err(why) => say(format!("{peer}: {}", redaction::message(&why))),
         }
     }
@@ -240,12 +244,15 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
             AgentRequest::Ping(number) => {
                 wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
             }
+            AgentRequest::Cores => {
+                return wire.send(&AgentResponse::Cores(runtime::thread::cpus().len())).await;
+            }
             AgentRequest::Prepare(share) => break *share,
             _ => return Err("protocol error: expected a prepare request first".to_owned()),
         }
     };
     let prepared = prepare(share);
-    let (job, payloads, received) = match prepared {
+    let (job, payloads, received, _copies) = match prepared {
         Ok(prepared) => prepared,
         Err(why) => {
             wire.send(&AgentResponse::Failed(why.clone())).await?;
@@ -260,7 +267,7 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     let (mut producing, mut consuming) = (false, true);
     let here = |run_ns: u64| Nanos(run_ns.wrapping_add_signed(-offset));
     let window_here = |window: Window| Window::new(here(window.start().0), here(window.end().0));
-    let mut tell_at = clock::now();
+    let (mut tell_at, cpu_before) = (clock::now(), cpu_us());
     loop {
         let gone = match inbox.next_by(clock::now() + TURN).await {
             Err(why) => Some(why),
@@ -278,7 +285,7 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
                     Some(AgentRequest::HoldConsumers(held)) => progress.hold_consumers(held),
                     Some(AgentRequest::Stop) => progress.stop(),
                     Some(AgentRequest::StopConsumers) => progress.stop_consumers(),
-                    Some(AgentRequest::Prepare(_)) => {
+                    Some(AgentRequest::Prepare(_) | AgentRequest::Cores) => {
                         return Err("protocol error: duplicate prepare request".to_owned());
                     }
                     None => {}
@@ -304,15 +311,19 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
                 let planned = place.last_planned.load(Relaxed);
                 let now = (place.position.load(Relaxed), planned);
                 if std::mem::replace(&mut told[at], now) != now {
-                    places.push((at, now.0, planned.wrapping_add_signed(offset)));
+                    // 0 stands for no record, on every clock.
+                    let on_run_clock = planned.checked_add_signed(offset).filter(|_| planned > 0);
+                    places.push((at, now.0, on_run_clock.unwrap_or(0)));
                 }
             }
+            let cpu_now = cpu_us();
             wire.send(&AgentResponse::Progress(Box::new(AgentProgress {
                 sent: progress.sent.load(Relaxed),
                 acked: progress.acked.load(Relaxed),
                 failed: progress.failed.load(Relaxed),
                 consumed: progress.consumed.load(Relaxed),
                 ready: progress.members_ready.load(Relaxed),
+                cpu_us: [0, 1].map(|at| cpu_now[at].saturating_sub(cpu_before[at])),
                 refused: progress.refused().cloned(),
                 places,
                 intervals: received.try_iter().collect(),
@@ -338,7 +349,12 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
     }
 }
 
-type Prepared = (Job, Arc<Payloads>, std::sync::mpsc::Receiver<Interval>);
+type Prepared = (Job, Arc<Payloads>, std::sync::mpsc::Receiver<Interval>, Copies);
+
+fn cpu_us() -> [u64; 2] {
+    let used = runtime::process::usage(std::process::id()).unwrap_or_default();
+    [used.user_s, used.system_s].map(|seconds| (seconds * 1e6) as u64)
+}
 
 fn prepare(share: Share) -> Result<Prepared, String> {
     if share.version != env!("CARGO_PKG_VERSION") {
@@ -348,8 +364,7 @@ fn prepare(share: Share) -> Result<Prepared, String> {
             env!("CARGO_PKG_VERSION")
         ));
     }
-    let line = share.flags.into_iter().map(Into::into);
-    let mut args = crate::options::flags::parse_run(line).map_err(|failure| failure.why)?;
+    let (mut args, copies) = share.inputs.into_args()?;
     args.quiet = true;
     let payloads =
         Payloads::new(&args.payload, args.compressibility, share.seed, args.value_bytes_max())?;
@@ -368,13 +383,13 @@ fn prepare(share: Share) -> Result<Prepared, String> {
         share: (share.number, share.of),
         clock_offset: share.clock_offset,
     };
-    Ok((job, payloads, received))
+    Ok((job, payloads, received, copies))
 }
 
 /// The coordinator's view of an agent's state.
 #[derive(Default)]
 struct Known {
-    counts: [u64; 5],
+    counts: [u64; 7],
     producing: bool,
     produced: Option<Vec<ProducerOutcome>>,
     consumed: Option<Vec<ConsumerOutcome>>,
@@ -439,38 +454,71 @@ async fn learn_clock(wire: &Wire, known: &RefCell<Known>) -> Result<(i64, u64), 
     Ok((offset, took / 2))
 }
 
+fn addresses(agents: &str) -> Vec<String> {
+    agents.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
+}
+
+async fn connect(address: &str, args: &Args) -> Result<Rc<Channel>, String> {
+    let secret = args.agents_secret.clone().unwrap_or_default();
+    let opened = async {
+        let resolved = names::first_blocking(address).map_err(|error| error.to_string())?;
+        let socket = Socket::connect(resolved).await.map_err(|error| error.to_string())?;
+        Channel::open(socket, &secret).await
+    };
+    within(ANSWER_WITHIN, opened).await.ok_or("the request timed out")?.map(Rc::new)
+}
+
+/// The default number of producers: one for each core of the agents, up to the number of
+/// partitions, and at least one for each agent.
+pub(crate) async fn default_producers(
+    agents: &str,
+    args: &Args,
+    slots: usize,
+) -> Result<u32, Failure> {
+    let (addresses, mut cores) = (addresses(agents), 0);
+    for address in &addresses {
+        let ask = async {
+            let channel = connect(address, args).await?;
+            let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
+            Wire { channel }.send(&AgentRequest::Cores).await?;
+            match inbox.next_by(clock::now() + ANSWER_WITHIN).await {
+                Ok(Some(AgentResponse::Cores(count))) => Ok(count),
+                _ => Err("it did not report its cores; use the same version of loadgen".to_owned()),
+            }
+        };
+        cores +=
+            ask.await.map_err(|why: String| Failure::own(format!("agent {address}: {why}")))?;
+    }
+    Ok(cores.min(slots).max(addresses.len()).clamp(1, 100_000) as u32)
+}
+
 impl Coordinator {
     /// Connects to all agents, learns their clocks, and has their consumers start.
     pub(crate) async fn start(job: Job, agents: &str) -> Result<Self, Failure> {
-        let addresses: Vec<String> =
-            agents.split(',').map(|a| a.trim().to_owned()).filter(|a| !a.is_empty()).collect();
-        let mut links = Vec::new();
+        let (addresses, mut links) = (addresses(agents), Vec::new());
         let of = addresses.len();
+        // An agent's share follows from the whole, so no default may depend on its machine.
+        let whole = Args {
+            seed: Some(job.seed),
+            producers: Some(job.args.producer_count() as u32),
+            consumers: Some(job.args.consumer_count() as u32),
+            ..Args::clone(&job.args)
+        };
+        let inputs = Inputs::of(&whole).map_err(Failure::usage)?;
+        if job.args.producer_count() < of {
+            status!("loadgen: some of the {of} agents have no producer; raise --producers");
+        }
         for (number, address) in addresses.into_iter().enumerate() {
             let cannot = |why: String| Failure::own(format!("agent {address}: {why}"));
-            let resolved =
-                names::first_blocking(&address).map_err(|error| cannot(error.to_string()))?;
-            let connected = within(ANSWER_WITHIN, Socket::connect(resolved)).await;
-            let socket = connected
-                .ok_or_else(|| cannot("the request timed out".to_owned()))?
-                .map_err(|error| cannot(error.to_string()))?;
-            let secret = job.args.agents_secret.clone().unwrap_or_default();
-            let opened = within(ANSWER_WITHIN, Channel::open(socket, &secret)).await;
-            let opened = opened.unwrap_or_else(|| Err("the request timed out".to_owned()));
-            let channel = Rc::new(opened.map_err(cannot)?);
+            let channel = connect(&address, &job.args).await.map_err(cannot)?;
             let known: Rc<RefCell<Known>> = Rc::default();
             let inbox = Inbox::<AgentResponse>::of(&channel, TELL_BYTES_MAX);
             spawn(hear(inbox, Rc::clone(&known), Arc::clone(&job.progress), job.intervals.clone()));
             let wire = Wire { channel };
             let (offset, error_ns) = learn_clock(&wire, &known).await.map_err(cannot)?;
-            let mut args = Args::clone(&job.args);
-            (args.agents, args.seed) = (None, Some(job.seed));
-            // What an agent's share is follows from the whole.
-            args.producers = Some(job.args.producer_count() as u32);
-            args.consumers = Some(job.args.consumer_count() as u32);
             let share = Share {
                 version: env!("CARGO_PKG_VERSION").to_owned(),
-                flags: scenario::flags_of(&with_flags(&args, &[])?),
+                inputs: inputs.clone(),
                 layout: Layout::clone(&job.layout),
                 run: job.run,
                 seed: job.seed,
@@ -623,7 +671,7 @@ async fn hear(
                 let mut known = known.borrow_mut();
                 (known.pong, known.pong_at) = (Some((number, now)), clock::now());
             }
-            Ok(AgentResponse::Prepared) => {}
+            Ok(AgentResponse::Prepared | AgentResponse::Cores(_)) => {}
             Ok(AgentResponse::Failed(why)) => known.borrow_mut().lose(why),
             Ok(AgentResponse::Produced(outcomes)) => {
                 let mut known = known.borrow_mut();
@@ -632,7 +680,9 @@ async fn hear(
             }
             Ok(AgentResponse::Consumed(outcomes)) => known.borrow_mut().consumed = Some(outcomes),
             Ok(AgentResponse::Progress(told)) => {
-                let now = [told.sent, told.acked, told.failed, told.consumed, told.ready];
+                let [user, system] = told.cpu_us;
+                let now =
+                    [told.sent, told.acked, told.failed, told.consumed, told.ready, user, system];
                 let before = std::mem::replace(&mut known.borrow_mut().counts, now);
                 let counters = [
                     &progress.sent,
@@ -640,6 +690,8 @@ async fn hear(
                     &progress.failed,
                     &progress.consumed,
                     &progress.members_ready,
+                    &progress.agents_cpu_us[0],
+                    &progress.agents_cpu_us[1],
                 ];
                 for (at, counter) in counters.into_iter().enumerate() {
                     counter.fetch_add(now[at].wrapping_sub(before[at]), Relaxed);

@@ -3,6 +3,7 @@
 pub(crate) mod accumulator;
 pub(crate) mod advertised;
 pub(crate) mod agent;
+mod agent_inputs;
 mod batches;
 pub(crate) mod consumer;
 mod consumer_protocol;

@@ -92,6 +92,8 @@ pub(crate) struct Progress {
     pub(crate) acked: AtomicU64,
     pub(crate) failed: AtomicU64,
     pub(crate) consumed: AtomicU64,
+    /// The CPU time of all agents, in user mode and in the kernel.
+    pub(crate) agents_cpu_us: [AtomicU64; 2],
     /// Per group and slot.
     pub(crate) places: Vec<PartitionPlace>,
     /// Per slot, where the run begins.

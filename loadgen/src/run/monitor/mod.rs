@@ -162,7 +162,10 @@ impl<'t> Monitor<'t> {
     }
 
     fn take(&self) -> Taken {
-        let own = process::usage(std::process::id()).unwrap_or_default();
+        let mut own = process::usage(std::process::id()).unwrap_or_default();
+        let [user_s, system_s] =
+            self.progress.agents_cpu_us.each_ref().map(|us| us.load(Relaxed) as f64 / 1e6);
+        (own.user_s, own.system_s) = (own.user_s + user_s, own.system_s + system_s);
         (own, self.target.usage(), process::stolen_ticks())
     }
 
