@@ -1,6 +1,7 @@
 //! `loadgen selftest`: how fast this generator is here, what measuring costs, and whether it tells the
 //! truth about a stall of known length.
 
+use crate::calibrate::accuracy;
 use crate::calibrate::sink::{Sink, Stall};
 use crate::exit::{ExitStatus, Failure};
 use crate::numbers::thousands;
@@ -31,6 +32,10 @@ pub(crate) struct SelftestArgs {
     /// Number of runs per measurement; the report shows medians. 0 runs only the stall test
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(0..=50))]
     rounds: u32,
+    /// Instead, check every figure against a link with a known bandwidth, delay, stall and loss,
+    /// alone and with agents. It takes about three minutes, or less for the one case that is named
+    #[arg(long, value_name = "CASE", num_args = 0..=1, default_missing_value = "", conflicts_with = "rounds")]
+    accuracy: Option<String>,
     /// Directory for the results
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
@@ -88,6 +93,19 @@ fn ceilings_of(measured: &[(u32, bool, Vec<RunResult>)]) -> Vec<Ceiling> {
 
 pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStatus, Failure> {
     let output = Output::make(args.output.as_deref(), "selftest")?;
+    match &args.accuracy {
+        Some(only) => {
+            accuracy::run(only, &session, &output).await.inspect_err(|_| output.abandon())
+        }
+        None => speed(&args, session, &output).await,
+    }
+}
+
+async fn speed(
+    args: &SelftestArgs,
+    session: Session,
+    output: &Output,
+) -> Result<ExitStatus, Failure> {
     let mut ceilings: Vec<(u32, bool, Vec<RunResult>)> =
         vec![(100, true, vec![]), (100, false, vec![]), (1024, true, vec![])];
     for round in 0..args.rounds {
@@ -99,11 +117,11 @@ pub(crate) async fn run(args: SelftestArgs, session: Session) -> Result<ExitStat
             let flags = format!("{CEILING_FLAGS} --record-size {bytes} {timing}");
             let name =
                 format!("{bytes}-{}-{}", if *timed { "timed" } else { "untimed" }, round + 1);
-            results.push(against_sink(&flags, None, &session, &output, &name).await?);
+            results.push(against_sink(&flags, None, &session, output, &name).await?);
         }
     }
     let ceilings = ceilings_of(&ceilings);
-    let stalled = against_sink(STALL_FLAGS, Some(STALL), &session, &output, "stall").await?;
+    let stalled = against_sink(STALL_FLAGS, Some(STALL), &session, output, "stall").await?;
     let (p90, p99) = (stalled.latency.produce.p90_ms, stalled.latency.produce.p99_ms);
     let within = |found: Option<f64>, (low, high): (f64, f64)| {
         found.is_some_and(|ms| low <= ms && ms <= high)

@@ -18,6 +18,7 @@ pub(crate) const FORMAT_VERSION: u32 = 3;
 #[serde(deny_unknown_fields)]
 pub(crate) struct RunResult {
     pub(crate) format: String,
+    /// The version of this format.
     pub(crate) format_version: u32,
     /// The version of loadgen.
     pub(crate) version: String,
@@ -28,7 +29,9 @@ pub(crate) struct RunResult {
     /// All options by flag name. Together with the seed, they reproduce the run.
     pub(crate) options: BTreeMap<String, serde_json::Value>,
     pub(crate) run: String,
+    /// The random seed of the schedule, sizes, keys and payloads.
     pub(crate) seed: u64,
+    /// The start of the warm-up, in milliseconds since 1970.
     pub(crate) started_unix_ms: i64,
     /// HOST:PORT of the brokers.
     pub(crate) broker: String,
@@ -46,6 +49,7 @@ pub(crate) struct RunResult {
     /// The point in time from which latencies are measured.
     pub(crate) latency_origin: String,
     pub(crate) environment: Environment,
+    /// The length of the measurement, without the warm-up and the drain.
     pub(crate) measured_s: f64,
     pub(crate) throughput: Throughput,
     pub(crate) latency: Latencies,
@@ -57,6 +61,7 @@ pub(crate) struct RunResult {
     /// The same counts by codes that do not change between releases.
     #[serde(default)]
     pub(crate) error_codes: BTreeMap<String, u64>,
+    /// Records scheduled during the measurement that were given up without an acknowledgement.
     pub(crate) failed_records: u64,
     /// Records scheduled during the measurement that the generator could not send.
     pub(crate) unsent_records: u64,
@@ -99,6 +104,7 @@ pub(crate) struct RunResult {
     /// Caveats for interpreting the result.
     pub(crate) notes: Vec<String>,
     pub(crate) verdict: String,
+    /// The exit code of the run.
     pub(crate) exit_code: i32,
     /// How the run ended. Results of earlier releases lack this field.
     #[serde(default)]
@@ -155,8 +161,11 @@ pub(crate) struct Throttling {
 /// The responses with a positive throttle_time_ms, summed over all clients.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ThrottleFound {
+    /// The responses with a throttle time during the measurement.
     pub(crate) responses: u64,
+    /// The time for which connections were throttled, summed over them.
     pub(crate) total_ms: u64,
+    /// The longest throttle time.
     pub(crate) max_ms: u64,
 }
 
@@ -199,6 +208,7 @@ pub(crate) struct ClusterFound {
 /// Transactions of all producers, warm-up included.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct TransactionsFound {
+    /// Committed transactions.
     pub(crate) committed: u64,
     /// Transactions aborted on purpose (`--abort-ratio`).
     pub(crate) aborted: u64,
@@ -211,9 +221,11 @@ pub(crate) struct TransactionsFound {
 /// The size of a deliberate backlog, and how fast consumers caught up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BacklogFound {
+    /// The value of `--backlog`.
     pub(crate) wanted_bytes: f64,
     /// Bytes acknowledged while the consumer groups were paused.
     pub(crate) bytes: f64,
+    /// Records acknowledged while the consumer groups were paused.
     pub(crate) records: u64,
     /// Seconds taken to build the backlog, or null if the measurement ended first.
     pub(crate) grew_s: Option<f64>,
@@ -228,9 +240,11 @@ pub(crate) struct BacklogFound {
 /// How fast consumers read records that had left the brokers' disks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ColdReadsFound {
+    /// The value of `--cold-backlog`.
     pub(crate) wanted_bytes: f64,
     /// Uncompressed bytes of keys and values that a group had to read from tiered storage.
     pub(crate) bytes: f64,
+    /// The records that a group had to read from tiered storage.
     pub(crate) records: u64,
     /// The second of the measurement at which consumers resumed, or null if it ended first.
     pub(crate) read_from_s: Option<f64>,
@@ -269,7 +283,9 @@ pub(crate) struct AgentClock {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Environment {
     pub(crate) cpu: String,
+    /// The CPUs that loadgen may use.
     pub(crate) cores: usize,
+    /// The memory of the machine.
     pub(crate) memory_bytes: u64,
     pub(crate) kernel: String,
     /// "virtual" if the CPU reports a hypervisor.
@@ -322,17 +338,26 @@ pub(crate) struct Throughput {
 /// Latency percentiles in milliseconds. A percentile is null if fewer than 10 samples exceed it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct LatencyFound {
+    /// The median. Like every percentile, it is null if fewer than 10 samples exceed it.
     pub(crate) p50_ms: Option<f64>,
+    /// The 90th percentile.
     pub(crate) p90_ms: Option<f64>,
+    /// The 95th percentile.
     pub(crate) p95_ms: Option<f64>,
+    /// The 99th percentile.
     pub(crate) p99_ms: Option<f64>,
+    /// The 99.9th percentile.
     #[serde(rename = "p99.9_ms")]
     pub(crate) p99_9_ms: Option<f64>,
+    /// The 99.99th percentile.
     #[serde(rename = "p99.99_ms")]
     pub(crate) p99_99_ms: Option<f64>,
+    /// The mean.
     #[serde(default)]
     pub(crate) mean_ms: Option<f64>,
+    /// The maximum.
     pub(crate) max_ms: f64,
+    /// The number of samples, which are records unless the histogram says otherwise.
     pub(crate) count: u64,
     /// The number of records that failed or were never sent. Their latencies are lower bounds.
     pub(crate) open: u64,
@@ -406,7 +431,9 @@ impl LatencyFound {
 /// All latencies. Produce and end-to-end latency are measured from the scheduled send time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Latencies {
+    /// From the scheduled send time to the acknowledgement, for the offered records.
     pub(crate) produce: LatencyFound,
+    /// From the scheduled send time to the consumption, including `--consumer-delay`.
     pub(crate) end_to_end: LatencyFound,
     /// Time from sending a request to receiving its response.
     pub(crate) service: LatencyFound,
@@ -420,18 +447,23 @@ pub(crate) struct Latencies {
     /// How long a fetch response waited for its consumer thread, sampled for each millisecond.
     #[serde(default)]
     pub(crate) consumer_lateness: LatencyFound,
+    /// The produce latency of the records scheduled during the warm-up.
     pub(crate) warmup_produce: LatencyFound,
+    /// The end-to-end latency of the records scheduled during the warm-up.
     pub(crate) warmup_end_to_end: LatencyFound,
 }
 
 /// Sampled consumer lag: log end offsets minus consumer positions, and minus committed offsets.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Lag {
+    /// The value of `--lag-interval`.
     pub(crate) interval_s: f64,
+    /// The number of lag samples, including the warm-up.
     pub(crate) samples: u64,
     /// The number of samples during the measurement, which `groups` summarizes.
     #[serde(default)]
     pub(crate) samples_measured: u64,
+    /// Requests for end offsets or committed offsets that failed.
     pub(crate) errors: u64,
     pub(crate) groups: Vec<GroupLag>,
     /// Seconds from the last record until every group reached the log end, or null on timeout.
@@ -445,8 +477,10 @@ pub(crate) struct Lag {
 /// One partition's lag in one group, over time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct PlaceLag {
+    /// The number of the group, from 0.
     pub(crate) group: usize,
     pub(crate) topic: String,
+    /// The partition.
     pub(crate) partition: i32,
     /// Pairs of (second of the measurement, lag in records).
     pub(crate) points: Vec<(f64, f64)>,
@@ -455,12 +489,17 @@ pub(crate) struct PlaceLag {
 /// One group's lag.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct GroupLag {
+    /// The number of the group, from 0.
     pub(crate) group: usize,
     /// The highest lag during the measurement, summed over partitions.
     pub(crate) max_records: i64,
+    /// The mean lag of the samples during the measurement.
     pub(crate) mean_records: f64,
+    /// The highest lag of a single partition.
     pub(crate) max_partition_records: i64,
+    /// The highest lag of the committed offsets, summed over partitions.
     pub(crate) max_committed_records: i64,
+    /// The highest age of the last consumed record in a partition that had lag.
     pub(crate) max_time_ms: f64,
     /// Lag growth in records per second (Theil-Sen estimate), with its 95% confidence interval.
     pub(crate) slope_per_s: Option<(f64, f64, f64)>,
@@ -471,11 +510,15 @@ pub(crate) struct GroupLag {
 /// Batch and request statistics.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Batches {
+    /// The batches of the whole run, including the warm-up.
     pub(crate) count: u64,
+    /// The records in these batches.
     pub(crate) records: u64,
     /// Bytes sent, including headers, after compression.
     pub(crate) bytes: u64,
+    /// The produce requests of the whole run.
     pub(crate) requests: u64,
+    /// The fetch responses of the whole run.
     pub(crate) fetches: u64,
     /// Key and value bytes divided by bytes sent.
     pub(crate) compression_ratio: f64,
@@ -506,18 +549,22 @@ pub(crate) struct Verification {
     pub(crate) offset_resets: u64,
     /// Records that were sent once but that a consumer received twice.
     pub(crate) duplicated: u64,
+    /// Records that arrived before an earlier one of their producer and partition.
     pub(crate) out_of_order: u64,
+    /// Records with a wrong checksum, or in a batch with one.
     pub(crate) damaged: u64,
     /// Records that were stored but never acknowledged. This is not an error.
     pub(crate) unsure_stored: u64,
     /// Records stored twice by a retry after an unknown outcome. This is not a broker error.
     pub(crate) repeated_by_retry: u64,
+    /// Records that a retry without idempotence reordered. This is not a broker error.
     pub(crate) reordered_by_retry: u64,
     /// Records of aborted transactions that a read_committed consumer received.
     #[serde(default)]
     pub(crate) aborted_read: u64,
     /// Records redelivered to a group after a rebalance.
     pub(crate) redelivered: u64,
+    /// The assignments that consumers received, summed over them.
     pub(crate) assignments: u64,
     #[serde(default)]
     pub(crate) pauses: Pauses,
@@ -544,12 +591,18 @@ pub(crate) struct Anomaly {
     /// One of `lost`, `duplicate`, `out of order`, or for corrupt data `damaged record` or `damaged
     /// batch`.
     pub(crate) kind: String,
+    /// The group that found it.
     pub(crate) group: Option<usize>,
     pub(crate) topic: String,
+    /// The partition.
     pub(crate) partition: i32,
+    /// The offset, if the record has one.
     pub(crate) offset: Option<i64>,
+    /// The number of the producer.
     pub(crate) producer: Option<u32>,
+    /// The producer's sequence number in this partition.
     pub(crate) sequence: Option<u64>,
+    /// The number of affected records.
     pub(crate) records: u64,
 }
 
@@ -563,13 +616,19 @@ pub(crate) struct Resources {
 /// The resource usage of one process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ProcessUsed {
+    /// CPU seconds during the measurement. loadgen's include those of its agents.
     pub(crate) cpu_s: f64,
+    /// The part of them in user mode.
     pub(crate) user_s: f64,
+    /// The part of them in the kernel.
     pub(crate) system_s: f64,
     /// CPU seconds per acknowledged GB, or null if nothing was acknowledged.
     pub(crate) cpu_s_per_gb: Option<f64>,
+    /// CPU seconds per million records acknowledged during the measurement.
     pub(crate) cpu_s_per_million_records: Option<f64>,
+    /// The peak resident memory since the start of the process, without loadgen's agents.
     pub(crate) resident_peak_bytes: u64,
+    /// The bytes written to storage during the measurement.
     pub(crate) disk_write_bytes: u64,
 }
 
@@ -578,6 +637,7 @@ pub(crate) struct ProcessUsed {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct StageFound {
     pub(crate) stage: String,
+    /// The latency of one request stage, from the broker's histogram.
     pub(crate) latency: LatencyFound,
 }
 
@@ -603,6 +663,7 @@ pub(crate) struct FaultFound {
     pub(crate) broker: Option<usize>,
     /// The start of the fault, in seconds since the start of the measurement.
     pub(crate) began_s: f64,
+    /// The end of the fault, on the same scale.
     pub(crate) ended_s: f64,
     /// The longest subsequent period in which a partition acknowledged nothing, as (from, to) in
     /// seconds.
@@ -619,8 +680,10 @@ pub(crate) struct FaultFound {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct PartitionFound {
     pub(crate) topic: String,
+    /// The partition.
     pub(crate) partition: i32,
     pub(crate) leader: String,
+    /// The acknowledged records of the whole run, including the warm-up.
     pub(crate) acknowledged_records: u64,
     /// The highest lag of any group.
     pub(crate) max_lag_records: i64,
@@ -631,33 +694,48 @@ pub(crate) struct PartitionFound {
 pub(crate) struct Sample {
     /// The end of the interval. It is negative during warm-up.
     pub(crate) at_s: f64,
+    /// The scheduled rate in the middle of the interval.
     pub(crate) planned_per_s: Option<f64>,
+    /// Records per second that left in a request, without retries.
     pub(crate) sent_per_s: f64,
+    /// Records per second that were acknowledged.
     pub(crate) acked_per_s: f64,
+    /// Records per second that were received, summed over all groups.
     pub(crate) consumed_per_s: f64,
     /// The cumulative number of failed records.
     pub(crate) failed: u64,
+    /// The median produce latency of the records acknowledged in the interval.
     pub(crate) produce_p50_ms: Option<f64>,
+    /// Their 99th percentile.
     pub(crate) produce_p99_ms: Option<f64>,
+    /// The median end-to-end latency of the records received in the interval.
     pub(crate) e2e_p50_ms: Option<f64>,
+    /// Their 99th percentile.
     pub(crate) e2e_p99_ms: Option<f64>,
+    /// Their maximum.
     pub(crate) e2e_max_ms: Option<f64>,
     /// CPU cores used by the broker.
     pub(crate) broker_cores: Option<f64>,
+    /// The resident memory of the brokers.
     pub(crate) broker_resident_bytes: Option<u64>,
+    /// CPU cores used by loadgen and its agents.
     pub(crate) loadgen_cores: f64,
-    /// Lag per group, by position and by committed offset, or null if unavailable.
+    /// The lag of each group by its positions, at the last sample.
     pub(crate) lag_records: Vec<i64>,
+    /// The lag of each group by its committed offsets, or null if they were unavailable.
     pub(crate) lag_committed_records: Vec<Option<i64>>,
+    /// The highest age of the last consumed record in a partition that had lag.
     pub(crate) lag_time_max_ms: f64,
 }
 
 /// Latency bucket counts for each second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Heat {
+    /// The upper edges of the latency buckets.
     pub(crate) edges_ms: Vec<f64>,
     /// Pairs of (second, bucket counts). There is one more bucket than there are edges.
     pub(crate) produce: Vec<(f64, Vec<u64>)>,
+    /// The same for the end-to-end latency.
     pub(crate) end_to_end: Vec<(f64, Vec<u64>)>,
 }
 
@@ -665,6 +743,7 @@ pub(crate) struct Heat {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Objective {
     pub(crate) objective: String,
+    /// The measured value, in the unit of the objective.
     pub(crate) found: Option<f64>,
     /// PASS, FAIL or INCONCLUSIVE.
     pub(crate) outcome: String,
