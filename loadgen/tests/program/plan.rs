@@ -179,6 +179,38 @@ fn invalid_plan_options_are_refused_by_name() {
 }
 
 #[test]
+fn more_clients_cost_more_cpu_and_an_unmeasured_shape_is_not_validated() {
+    let [few, many] = [2, 1000].map(|count| Plan::of_earlier(&format!("--consumers {count}")));
+    assert!(many.need("CPU") > 1.2 * few.need("CPU"), "{}", many.markdown);
+    assert!(Plan::of_earlier("--producers 1000").need("CPU") > 1.2 * few.need("CPU"));
+    assert!(many.warns("1,000 consumers per group") && many.json["validated"] == false);
+}
+
+#[test]
+fn failures_and_bandwidth_beyond_the_replicas_and_the_instance_cause_warnings() {
+    assert!(!Plan::of_earlier("").warns("failed broker"));
+    assert!(Plan::of_earlier("--failures 2").warns("stop acks=all"));
+    assert!(Plan::of_earlier("--failures 3").warns("offline"));
+    let bursting =
+        Plan::of_earlier("--retention 1h --node-cores 2 --node-disk-rate 9G --objective 1s");
+    assert!(bursting.warns("--node-disk-rate is not a burst rate"), "{}", bursting.stdout);
+    let slow = Plan::of_earlier("--node-disk-iops 1000");
+    assert_eq!(slow.json["binding"], "disk IOPS");
+}
+
+#[test]
+fn the_first_screen_names_the_cheapest_design_and_its_settings() {
+    let plan = Plan::of_earlier("--zones 3 --read-fanout 2");
+    let first_screen = plan.markdown.split("\n## ").next().unwrap();
+    for setting in ["replica.selector.class", "client.rack", "partitioner.rack.aware"] {
+        assert!(first_screen.contains(setting) && plan.html.contains(setting), "{first_screen}");
+    }
+    let fetching = Plan::of_json(&plan.json, "--follower-fetching");
+    assert!(plan.number("/cheapest/per_month") < 0.8 * fetching.number("/cost/per_month"));
+    assert!(plan.number("/cheapest/brokers") % 3.0 == 0.0);
+}
+
+#[test]
 fn zones_are_balanced_and_their_traffic_is_priced() {
     let flags = "--target-rate 10MB --zones 3 --read-fanout 2 --price-cross-zone-gb 1 \
                  --price-core-hour 0 --price-disk-gb-month 0";
@@ -276,7 +308,7 @@ fn prometheus_supplies_the_workload_and_calibrates_the_cpu() {
 #[test]
 fn a_dry_run_describes_all_runs() {
     let plan = Plan::run(&words("--dry-run --duration 4s --warmup 1s"));
-    for text in ["3 embedded brokers, replication factor 3", "about 26", "5 seconds each"] {
+    for text in ["3 embedded brokers, replication factor 3", "about 27", "5 seconds each"] {
         assert!(plan.stdout.contains(text), "{text}: {}{}", plan.stdout, plan.stderr);
     }
 }

@@ -19,7 +19,8 @@ const FIRST_RATE: f64 = 10_000.0;
 const ALWAYS_APPLIED: [&str; 7] =
     ["scenario", "workload", "driver", "output", "tag", "dry-run", "quiet"];
 /// Run options that `--from` applies, each with the plan's own option for the same input.
-const WHAT_IF: [(&str, &str); 5] = [
+const WHAT_IF: [(&str, &str); 6] = [
+    ("producers", "target-producers"),
     ("record-size", "target-record-size"),
     ("groups", "read-fanout"),
     ("consumers", "consumer-parallelism"),
@@ -77,6 +78,8 @@ pub(super) fn for_measuring(args: &mut PlanArgs) -> Result<(), String> {
     if run.rate == Rate::Max {
         run.rate = Rate::Records(FIRST_RATE);
     }
+    args.target_producers = args.target_producers.or(run.producers);
+    args.has_local_producers = run.rack_aware_partitioner;
     if run.replication_factor > 0 && !is_given("copies") {
         args.replicas = f64::from(run.replication_factor);
     }
@@ -132,6 +135,7 @@ fn apply_what_if(args: &mut PlanArgs, measured: &Measured) {
             args.read_fanout = Some(0.0);
         }
     }
+    args.target_producers = run.producers.or(args.target_producers);
     if is_given("partitions") {
         args.target_partitions = Some(run.partitions.unsigned_abs());
     }

@@ -2,6 +2,7 @@
 
 use super::estimate::{Estimate, TargetRate};
 use super::instances::Catalogue;
+use super::measured::Fleet;
 use crate::load::{number, require_unit, seconds};
 use crate::options::args::Args;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct PlanArgs {
     /// Reuse the measurements and inputs in this plan.json instead of measuring. Flags override its
-    /// inputs. Options that would need a new measurement are refused
+    /// inputs. Options that would need a new measurement cause a warning
     #[arg(long, value_name = "PLAN.JSON", help_heading = "Target")]
     pub(super) from: Option<PathBuf>,
     /// Mean rate in records (50k) or uncompressed bytes (50MB) per second, or a forecast range
@@ -31,6 +32,9 @@ pub(crate) struct PlanArgs {
     /// Number of consumers in the largest group. Each needs a partition [default: --consumers, or 1]
     #[arg(long, value_name = "N", help_heading = "Target")]
     pub(super) consumer_parallelism: Option<u32>,
+    /// Number of producers [default: --producers, or as many per record as were measured]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), help_heading = "Target")]
+    pub(super) target_producers: Option<u32>,
     /// Use this partition count instead of the recommended one
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), help_heading = "Target")]
     pub(super) target_partitions: Option<u32>,
@@ -49,6 +53,9 @@ pub(crate) struct PlanArgs {
     #[arg(long, default_value_t = false, num_args = 0..=1, default_missing_value = "true")]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL", help_heading = "Target")]
     pub(super) follower_fetching: bool,
+    /// Whether producers send only to leaders in their own zone. The search for the cheapest design sets it.
+    #[arg(skip)]
+    pub(super) has_local_producers: bool,
     /// Growth per month, in percent
     #[arg(long, default_value_t = 0.0, value_parser = growth, allow_negative_numbers = true, help_heading = "Target")]
     pub(super) growth: f64,
@@ -104,11 +111,15 @@ pub(crate) struct PlanArgs {
     /// Disk capacity per broker in bytes
     #[arg(long, default_value = "2T", value_parser = bytes, help_heading = "Node")]
     pub(super) node_disk: f64,
-    /// Disk write throughput per broker in bytes per second
-    #[arg(long, default_value = "500M", value_parser = bytes, help_heading = "Node")]
+    /// Disk write operations per second that a broker sustains
+    #[arg(long, default_value = "12k", value_parser = above_zero, help_heading = "Node")]
+    pub(super) node_disk_iops: f64,
+    /// Disk throughput that a broker sustains, in bytes per second
+    #[arg(long, default_value = "300M", value_parser = bytes, help_heading = "Node")]
     pub(super) node_disk_rate: f64,
-    /// Network bandwidth per broker and direction in bytes per second (10 Gbit/s is 1250M)
-    #[arg(long, default_value = "1250M", value_parser = bytes, help_heading = "Node")]
+    /// Network bandwidth that a broker sustains in each direction, in bytes per second. Cloud
+    /// instances advertise their bursts; 10 Gbit/s is 1250M
+    #[arg(long, default_value = "390M", value_parser = bytes, help_heading = "Node")]
     pub(super) node_network: f64,
     /// Maximum number of partition replicas per broker
     #[arg(long, default_value_t = 4000.0, value_parser = above_zero, help_heading = "Node")]
@@ -233,12 +244,14 @@ impl PlanArgs {
             ("target-record-size", self.target_record_size),
             ("read-fanout", self.read_fanout),
             ("consumer-parallelism", self.consumer_parallelism.map(f64::from)),
+            ("target-producers", self.target_producers.map(f64::from)),
             ("target-partitions", self.target_partitions.map(f64::from)),
             ("cluster-brokers", self.cluster_brokers.map(f64::from)),
             ("node-cores", Some(self.node_cores)),
             ("node-memory", Some(self.node_memory)),
             ("node-disk", Some(self.node_disk)),
             ("node-disk-rate", Some(self.node_disk_rate)),
+            ("node-disk-iops", Some(self.node_disk_iops)),
             ("node-network", Some(self.node_network)),
             ("node-partitions", Some(self.node_partitions)),
             ("headroom", Some(self.headroom)),
@@ -253,6 +266,12 @@ impl PlanArgs {
         );
         flags.extend(self.tiering.flags());
         flags
+    }
+
+    /// The planned producers and the consumers of a group. The measured ones are the default.
+    pub(super) fn clients(&self, measured: Fleet) -> (f64, f64) {
+        let producers = self.target_producers.map_or(measured.producers, f64::from);
+        (producers, self.consumer_parallelism.map_or(measured.consumers, f64::from))
     }
 
     pub(super) fn objective_ms(&self) -> f64 {

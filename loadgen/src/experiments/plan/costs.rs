@@ -3,7 +3,7 @@
 use super::args::PlanArgs;
 use super::format::{figure, quantity};
 use super::instances::Instance;
-use super::sizing::{DISK_SPACE, DISK_WRITES, Planner, Sizing};
+use super::sizing::{DISK_SPACE, DISK_THROUGHPUT, DISK_WRITES, Planner, Sizing};
 
 pub(super) const MONTH_HOURS: f64 = 730.0;
 /// Assumed prices in USD, of the order of public clouds' on-demand prices. They are not a quote.
@@ -66,9 +66,10 @@ impl Planner<'_> {
             return Vec::new();
         }
         let readable_zones = if args.follower_fetching { args.replicas.min(zones) } else { 1.0 };
+        let writable_zones = if args.has_local_producers { zones } else { 1.0 };
         let remote_followers = args.replicas - (args.replicas / zones).max(1.0);
         let streams = [
-            ("cross-zone produce traffic", 1.0, "", 1.0 - 1.0 / zones),
+            ("cross-zone produce traffic", 1.0, "", 1.0 - writable_zones / zones),
             ("cross-zone replication", remote_followers, "followers in other zones", 1.0),
             (
                 "cross-zone fetch traffic",
@@ -100,6 +101,7 @@ impl Instance {
             node_memory: self.memory_gb * 1e9,
             node_disk: self.disk_gb * 1e9,
             node_disk_rate: self.disk_mb_per_s.map_or(args.node_disk_rate, |mb| mb * 1e6),
+            node_disk_iops: self.disk_iops.unwrap_or(args.node_disk_iops),
             node_network: self.network_mb_per_s.map_or(args.node_network, |mb| mb * 1e6),
             ..args.clone()
         }
@@ -111,7 +113,8 @@ impl Instance {
         let args = planner.args;
         let working = sizing.brokers - f64::from(args.failures);
         let disk_gb = (sizing.amount(DISK_SPACE) / args.disk_fill / working).ceil();
-        let disk_mb_per_s = (sizing.amount(DISK_WRITES) / args.headroom / working).ceil();
+        let busiest = sizing.amount(DISK_WRITES).max(sizing.amount(DISK_THROUGHPUT));
+        let disk_mb_per_s = (busiest / args.headroom / working).ceil();
         let paid_mb_per_s = (disk_mb_per_s - self.disk_free_mb_per_s).max(0.0);
         let parts = [
             (MONTH_HOURS, "h", self.price_per_hour),

@@ -23,6 +23,9 @@ pub(super) struct Load {
     pub(super) wire_bytes: f64,
     pub(super) fanout: f64,
     pub(super) replicas: f64,
+    pub(super) producers: f64,
+    /// The consumers of one group.
+    pub(super) consumers: f64,
 }
 
 impl Load {
@@ -33,6 +36,8 @@ impl Load {
             wire_bytes: measured.shape.wire_bytes,
             fanout: measured.shape.groups,
             replicas: f64::from(measured.cluster.replication_factor),
+            producers: measured.fleet().producers,
+            consumers: measured.fleet().consumers,
         }
     }
 
@@ -136,16 +141,19 @@ impl CpuModel {
     }
 
     /// The work per second of a load. A load above the reference rate counts as several
-    /// independent loads at that rate, because more traffic comes from more producers.
+    /// independent loads at that rate, because more traffic comes from more producers. So does a load
+    /// with more clients than were measured, because each of them fills its own requests.
     pub(super) fn work(&self, load: &Load) -> [f64; 6] {
         let rate = load.equivalent_rate(self.measured.wire_bytes);
         let parts = (rate / self.reference_rate).max(1.0);
-        let requests = |batching: &Batching| {
+        let requests = |batching: &Batching, clients: f64| {
+            let parts = parts.max(clients);
             (parts * batching.requests_per_s(rate / parts)).min(load.records_per_s)
         };
         let (records, mb) = (load.records_per_s, load.mb_per_s());
-        let fetches = requests(&self.fetch) * load.fanout;
-        [records, mb, requests(&self.produce), fetches, mb * load.fanout, parts]
+        let fetches = requests(&self.fetch, load.consumers / self.measured.consumers) * load.fanout;
+        let produces = requests(&self.produce, load.producers / self.measured.producers);
+        [records, mb, produces, fetches, mb * load.fanout, parts]
     }
 
     /// The CPU time at this replication factor relative to that at the measured one.

@@ -13,6 +13,7 @@ pub(super) struct Instance {
     pub(super) memory_gb: f64,
     pub(super) disk_gb: f64,
     pub(super) disk_mb_per_s: Option<f64>,
+    pub(super) disk_iops: Option<f64>,
     pub(super) network_mb_per_s: Option<f64>,
     pub(super) price_per_hour: f64,
     #[serde(default)]
@@ -55,7 +56,8 @@ impl FromStr for Catalogue {
 
 impl Instance {
     fn is_plausible(&self) -> bool {
-        let rates = [self.disk_mb_per_s, self.network_mb_per_s].into_iter().flatten();
+        let rates =
+            [self.disk_mb_per_s, self.disk_iops, self.network_mb_per_s].into_iter().flatten();
         let prices = [
             self.price_per_hour,
             self.disk_price_per_gb_month,

@@ -3,8 +3,9 @@
 use super::args::PlanArgs;
 use super::cpu::{CpuModel, Load};
 use super::format::{figure, quantity};
-use super::measured::{Measured, Observed, Shape, Step, Validation, best_step, mean};
+use super::measured::{Fleet, Measured, Observed, Shape, Step, Validation, best_step, mean};
 use super::runner::{self, Runner};
+use super::scale_model;
 use super::scaling::{self, Usl};
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::search::{self, TrialOutcome};
@@ -76,8 +77,8 @@ pub(super) fn first_rate(args: &PlanArgs) -> f64 {
 
 /// The usual number of runs after the warm-up, and the largest possible number.
 pub(super) fn run_count() -> (usize, usize) {
-    let fixed = DESIGN.len() + VALIDATION_RUNS + 1 + scaling::CONNECTIONS.len();
-    (fixed + 8, fixed + DESIGN.len() + 2 * LADDER_RATES_MAX + 3)
+    let fixed = DESIGN.len() + VALIDATION_RUNS + 2 + scaling::CONNECTIONS.len();
+    (fixed + 8, fixed + DESIGN.len() + 2 * LADDER_RATES_MAX + 4)
 }
 
 /// Performs every run that a plan is computed from.
@@ -118,6 +119,11 @@ pub(super) async fn measure(
         cluster,
         steps,
         options: redaction::options(&args.run),
+        fleet: Some(Fleet {
+            partitions: f64::from(args.run.partitions) * f64::from(args.run.topics),
+            producers: args.run.producer_count() as f64,
+            consumers: args.run.consumer_count() as f64,
+        }),
         ..Measured::default()
     };
     measured.anchor = CpuModel::of(&measured).anchor(&measured);
@@ -131,6 +137,7 @@ pub(super) async fn measure(
             break;
         }
     }
+    scale_model::measure(&runner, args, &mut measured, rate).await?;
     // These runs come last, because they saturate the cluster.
     measured.scaling = measure_scaling(&runner, args.max_rate).await?;
     measured.usl = Usl::fit(&measured.scaling);
@@ -180,6 +187,7 @@ fn step_of(rate: f64, result: &RunResult) -> Step {
         // With too few records for a p99, the maximum is its upper bound.
         end_to_end_p99_ms: latency.p99_ms.or((latency.count > 0).then_some(latency.max_ms)),
         is_sustained: search::judge(result).0 == TrialOutcome::Pass,
+        is_own_limit: result.own_limit.is_some() || latency.is_spoiled("p99"),
         utilization: result
             .resources
             .broker

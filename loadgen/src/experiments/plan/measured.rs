@@ -83,6 +83,9 @@ pub(super) struct Step {
     pub(super) is_sustained: bool,
     /// The brokers' CPU time as a share of what loadgen left of the machine, if they are local.
     pub(super) utilization: Option<f64>,
+    /// Whether a limit or a delay of loadgen decided the run, so that the cluster may carry more.
+    #[serde(default)]
+    pub(super) is_own_limit: bool,
 }
 
 impl Step {
@@ -112,6 +115,30 @@ pub(super) struct Shape {
     /// Mean bytes of key and value.
     #[serde(default)]
     pub(super) record_bytes: Option<f64>,
+}
+
+/// The partitions and clients of a load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Fleet {
+    pub(super) partitions: f64,
+    pub(super) producers: f64,
+    /// The consumers of one group.
+    pub(super) consumers: f64,
+}
+
+/// A run with the rate per partition and per connection of the recommended cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ScaleModel {
+    /// What was planned, at this peak in records per second of the measured size.
+    pub(super) planned: Fleet,
+    pub(super) planned_rate: f64,
+    /// What was run instead.
+    pub(super) scaled: Fleet,
+    pub(super) observed: Observed,
+    /// Its CPU time, scaled to the planned rate, divided by the prediction of the CPU model.
+    pub(super) cpu_factor: f64,
+    /// The mean size of the writes that reached the machine's busiest disk, if that is known.
+    pub(super) write_bytes: Option<f64>,
 }
 
 /// The comparison of a prediction with runs that the model was not fitted to.
@@ -188,6 +215,11 @@ pub(super) struct Measured {
     /// The validation load at replication factor 1.
     #[serde(default)]
     pub(super) unreplicated: Option<Observed>,
+    /// The partitions and clients of all runs but `scale_model`.
+    #[serde(default)]
+    pub(super) fleet: Option<Fleet>,
+    #[serde(default)]
+    pub(super) scale_model: Option<ScaleModel>,
     /// The CPU usage in production divided by the model's prediction, with `--calibrate`.
     #[serde(default)]
     pub(super) calibration: Option<f64>,
@@ -236,6 +268,7 @@ impl Measured {
             end_to_end_p99_ms,
             is_sustained,
             utilization: None,
+            is_own_limit: false,
         };
         self.steps = self.ladder.iter().map(step).collect();
         let machine = self.about.iter().find(|(name, _)| name == "machine");
@@ -252,6 +285,25 @@ impl Measured {
     pub(super) fn software(&self) -> &str {
         let unknown = if self.embedded { "Weir" } else { "an unidentified broker" };
         self.cluster.software.as_deref().unwrap_or(unknown)
+    }
+
+    /// Earlier releases stored only the options, in which a default count is null.
+    pub(super) fn fleet(&self) -> Fleet {
+        self.fleet.unwrap_or_else(|| {
+            let count = |name: &str| self.options[name].as_f64().filter(|count| *count > 0.0);
+            let partitions = count("partitions").unwrap_or(12.0) * count("topics").unwrap_or(1.0);
+            let cores = self.cluster.machine_cores.unwrap_or(2.0).min(partitions);
+            let producers = count("producers").unwrap_or(cores);
+            Fleet { partitions, producers, consumers: count("consumers").unwrap_or(producers) }
+        })
+    }
+
+    pub(super) fn is_weir(&self) -> bool {
+        self.software().starts_with("Weir") && self.calibration.is_none()
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        self.options["key"].as_str().is_some_and(|key| key != "none")
     }
 
     pub(super) fn has_cpu(&self) -> bool {
@@ -274,8 +326,7 @@ impl Measured {
     }
 
     pub(super) fn key_bytes(&self) -> f64 {
-        let has_keys = self.options["key"].as_str().is_some_and(|key| key != "none");
-        self.options["key-size"].as_f64().filter(|_| has_keys).unwrap_or(0.0)
+        self.options["key-size"].as_f64().filter(|_| self.has_keys()).unwrap_or(0.0)
     }
 
     /// The factor and the overhead in bytes that convert a record's size to its size on the wire.

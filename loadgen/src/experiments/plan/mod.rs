@@ -6,6 +6,7 @@
 
 mod applicability;
 mod args;
+mod cheapest;
 mod costs;
 mod cpu;
 mod estimate;
@@ -16,6 +17,7 @@ mod measured;
 mod production;
 mod report;
 mod runner;
+mod scale_model;
 mod scaling;
 mod sizing;
 mod tiering;
@@ -133,7 +135,11 @@ fn outline_of_runs(args: &PlanArgs) -> Vec<(&'static str, String)> {
     vec![
         ("cluster", cluster),
         ("runs", format!("about {usual} and at most {most}, of {} each", duration(run_s))),
-        ("purpose", "latency ladder, CPU model, validation, replication, one partition".to_owned()),
+        (
+            "purpose",
+            "latency ladder, CPU model, validation, replication, one partition, recommended shape"
+                .to_owned(),
+        ),
         ("rates", rates),
         ("time", format!("about {}", quantity(minutes, "minute"))),
     ]

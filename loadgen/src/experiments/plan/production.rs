@@ -155,7 +155,15 @@ impl Production {
     /// Calibrates the model if `--calibrate` is set, and describes the comparison.
     fn compare_cpu(&self, cores: f64, args: &PlanArgs, measured: &mut Measured) -> String {
         let Self { records_per_s, wire_bytes, fanout, .. } = *self;
-        let load = Load { records_per_s, wire_bytes, fanout, replicas: args.replicas };
+        let (producers, consumers) = args.clients(measured.fleet());
+        let load = Load {
+            records_per_s,
+            wire_bytes,
+            fanout,
+            replicas: args.replicas,
+            producers,
+            consumers,
+        };
         let predicted = CpuModel::of(measured).cores(&load);
         let mut text = format!("; its brokers use {} cores", figure(cores));
         if measured.has_cpu() {

@@ -15,10 +15,19 @@ pub(super) const CONFIDENCE: f64 = 0.9;
 const REPLICATION_FACTOR: &str = "copies";
 pub(super) const DISK_SPACE: &str = "disk space";
 pub(super) const DISK_WRITES: &str = "disk writes";
+pub(super) const DISK_THROUGHPUT: &str = "disk reads and writes";
+pub(super) const DISK_IOPS: &str = "disk IOPS";
 pub(super) const LATENCY: &str = "latency objective";
-/// Brokers keep this much recent data in memory, so that slightly lagging consumers need no disk.
+/// The page cache keeps this much recent data, so that slightly lagging consumers need no disk.
 const CACHED_S: f64 = 60.0;
 const CACHE_SHARE: f64 = 0.75;
+/// Weir bypasses the page cache. Its tail cache must cover consumers that keep up, and by default
+/// has this size for each shard, within half of the memory.
+const TAIL_S: f64 = 1.0;
+const TAIL_CACHE_GB: f64 = 0.067;
+/// Network volumes count a larger write as several operations.
+const WRITE_BYTES_MAX: f64 = 262_144.0;
+const ASSUMED_WRITE_BYTES: f64 = 65_536.0;
 
 /// Names a limiting resource for readers, where `plan.json` keeps an older name.
 pub(super) fn limit_label(binding: &str) -> &str {
@@ -111,11 +120,14 @@ impl Planner<'_> {
 
     pub(super) fn load(&self, records_per_s: f64) -> Load {
         let (factor, overhead) = self.measured.wire_conversion();
+        let (producers, consumers) = self.args.clients(self.measured.fleet());
         Load {
             records_per_s,
             wire_bytes: self.record_bytes() * factor + overhead,
             fanout: self.args.read_fanout.unwrap_or(self.measured.shape.groups),
             replicas: self.args.replicas,
+            producers,
+            consumers,
         }
     }
 
@@ -140,8 +152,12 @@ impl Planner<'_> {
         self.args.write_amplification.or(self.measured_write_amplification()).unwrap_or(1.0)
     }
 
-    /// The factor that compensates a model that predicted too little in its validation.
+    /// The factor that matches the model to the recommended shape, or without a run of that shape
+    /// compensates a model that predicted too little in its validation.
     pub(super) fn cpu_margin(&self) -> f64 {
+        if let (Some(model), None) = (&self.measured.scale_model, self.measured.calibration) {
+            return model.cpu_factor;
+        }
         let checked =
             self.measured.checked.as_ref().filter(|_| self.measured.calibration.is_none());
         checked.map_or(1.0, |checked| 1.0 / (1.0 + checked.miss).clamp(0.01, 1.0))
@@ -206,6 +222,44 @@ impl Planner<'_> {
         need(LATENCY, "records/s", product(&total, 1.0), product(&each, 1.0))
     }
 
+    /// The write operations per second, at the write size of the scale model.
+    fn iops_need(&self, written_mb_per_s: f64) -> Need {
+        let (args, model) = (self.args, self.measured.scale_model.as_ref());
+        let (bytes, origin) = match model.and_then(|model| model.write_bytes) {
+            Some(bytes) => (bytes.min(WRITE_BYTES_MAX), "measured"),
+            None => (ASSUMED_WRITE_BYTES, "assumed"),
+        };
+        let [rate, size] = [written_mb_per_s, bytes / 1e3].map(figure);
+        let text = format!("{rate} MB/s of disk writes ÷ {size} kB per write ({origin})");
+        let each = product(&[(args.node_disk_iops, "IOPS"), (args.headroom, "utilization")], 1.0);
+        need(DISK_IOPS, "IOPS", (written_mb_per_s * 1e6 / bytes, text), each)
+    }
+
+    /// The cache that the brokers need. With Weir, a group that has fallen behind reads from disk.
+    fn cache_needs(&self, peak: &Load, written_mb_per_s: f64) -> Vec<Need> {
+        let args = self.args;
+        let (traffic, replicas) = ((peak.mb_per_s(), "MB/s at peak"), (args.replicas, "replicas"));
+        let cached = |seconds| product(&[traffic, replicas, (seconds, "s of recent data")], 1e3);
+        let memory_gb = args.node_memory / 1e9;
+        if !self.measured.is_weir() {
+            let each = product(&[(memory_gb, "GB"), (CACHE_SHARE, "for the page cache")], 1.0);
+            return vec![need("memory", "GB", cached(CACHED_S), each)];
+        }
+        let cache_gb = (args.node_cores * TAIL_CACHE_GB).min(memory_gb / 2.0);
+        let each = product(&[(cache_gb, "GB of tail cache")], 1.0);
+        let read = peak.mb_per_s() * peak.fanout.min(1.0);
+        let text = format!(
+            "{} MB/s of writes + {} MB/s for one group that reads behind the cache",
+            figure(written_mb_per_s),
+            figure(read)
+        );
+        let disk = [(args.node_disk_rate / 1e6, "MB/s"), (args.headroom, "utilization")];
+        vec![
+            need("memory", "GB", cached(TAIL_S), each),
+            need(DISK_THROUGHPUT, "MB/s", (written_mb_per_s + read, text), product(&disk, 1.0)),
+        ]
+    }
+
     pub(super) fn needs(&self, rates: Rates) -> Vec<Need> {
         let (args, peak) = (self.args, self.load(rates.peak));
         let traffic = (peak.mb_per_s(), "MB/s at peak");
@@ -227,9 +281,7 @@ impl Planner<'_> {
             (writers.1, readers.1) = ("replicas and cold reads", "readers, followers and uploads");
             cores.1 += &format!(" × {} for tiering", figure(self.tiering_cpu_factor(&peak)));
         }
-        let cached = product(&[traffic, replicas, (CACHED_S, "s of recent data")], 1e3);
-        let memory =
-            product(&[(args.node_memory / 1e9, "GB"), (CACHE_SHARE, "for the cache")], 1.0);
+        let written_mb_per_s = written.0;
         let partitions = args.target_partitions.map_or(self.partitions_min(rates), f64::from);
         let hosted = product(&[(partitions, "partitions or more"), replicas], 1.0);
         let limit = product(&[(args.node_partitions, "replicas")], 1.0);
@@ -240,10 +292,10 @@ impl Planner<'_> {
             need(DISK_WRITES, "MB/s", written, usable(args.node_disk_rate / 1e6, "MB/s")),
             need("network in", "MB/s", product(&[traffic, writers], 1.0), network()),
             need("network out", "MB/s", product(&[traffic, readers], 1.0), network()),
-            need("memory", "GB", cached, memory),
-            need("partition replicas", "replicas", hosted, limit),
-            self.latency_need(&peak),
         ]);
+        needs.extend(self.cache_needs(&peak, written_mb_per_s));
+        let partitions = need("partition replicas", "replicas", hosted, limit);
+        needs.extend([partitions, self.latency_need(&peak), self.iops_need(written_mb_per_s)]);
         needs
     }
 

@@ -1,5 +1,6 @@
 //! The tables and charts that show the measurements behind a plan.
 
+use super::limits::fleet_text;
 use super::section::Section;
 use crate::experiments::plan::cpu::{Batching, CpuModel, Load, TERMS};
 use crate::experiments::plan::format::{figure, milliseconds, quantity};
@@ -13,6 +14,7 @@ pub(super) fn all(planner: &Planner<'_>, sizing: &Sizing) -> Vec<Section> {
         setup(planner.measured),
         cpu_model(planner, sizing),
         validation(planner.measured),
+        scale_model(planner.measured),
         replication(planner),
         latency(planner),
         fitted_runs(planner.measured),
@@ -54,9 +56,13 @@ fn cpu_model(planner: &Planner<'_>, sizing: &Sizing) -> Section {
             vec![(*name).to_owned(), figure(amount), figure(cost_s * 1e6), figure(amount * cost_s)]
         })
         .collect();
+    let margin = match planner.measured.scale_model {
+        Some(_) => "× factor that the recommended shape measured",
+        None => "× margin for a prediction that was too low",
+    };
     let factors = [
         ("× other replication factor", model.replication_ratio(peak.replicas)),
-        ("× margin for a prediction that was too low", planner.cpu_margin()),
+        (margin, planner.cpu_margin()),
     ];
     let last = factors.into_iter().filter(|(_, factor)| (factor - 1.0).abs() > 1e-9);
     for (name, value) in last.chain([("total", planner.cores(&peak))]) {
@@ -76,6 +82,30 @@ fn cpu_model(planner: &Planner<'_>, sizing: &Sizing) -> Section {
         figure(model.work(&peak)[5])
     );
     Section::new("CPU model", &lead, &["term", "per second at peak", "µs each", "cores"], rows)
+}
+
+fn scale_model(measured: &Measured) -> Section {
+    let Some(model) = &measured.scale_model else { return Section::default() };
+    let run = &model.observed;
+    let shape = |fleet, rate| format!("{} at {} records/s", fleet_text(fleet), thousands(rate));
+    let rows = [
+        ("planned", shape(model.planned, model.planned_rate)),
+        ("run", shape(model.scaled, run.records)),
+        ("broker cores", figure(run.cores)),
+        (
+            "produce and fetch requests/s",
+            format!("{}, {}", figure(run.requests), figure(run.fetches)),
+        ),
+        (
+            "mean disk write, kB",
+            model.write_bytes.map_or("unknown".to_owned(), |b| figure(b / 1e3)),
+        ),
+        ("end-to-end p99, ms", milliseconds(run.end_to_end_p99_ms)),
+    ];
+    let lead = "This run has the planned rate for each partition and each connection, at a total rate \
+                that the measured cluster carries. The plan takes its CPU time and disk writes from it.";
+    let rows = rows.map(|(name, value)| vec![name.to_owned(), value]);
+    Section::new("Recommended shape", lead, &["figure", "value"], rows.into()).with_prose(0)
 }
 
 fn validation(measured: &Measured) -> Section {

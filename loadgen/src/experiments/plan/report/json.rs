@@ -39,6 +39,7 @@ pub(super) fn of(planner: &Planner<'_>, sizing: &Sizing, summary: &Summary) -> V
         "p10": planner.size(0.1).brokers, "p50": planner.size(0.5).brokers, "p90": sizing.brokers,
         "partitions": partitions, "partitions_reason": reason,
         "design": design, "needs": sizing.needs, "cost": cost, "capacity": capacity,
+        "cheapest": summary.cheapest.1, "fleet": planner.fleet(sizing).0,
         "knee_records_per_s": planner.knee.rate, "demands_s": planner.model.costs_s,
         "check": measured.checked, "measured": measured,
         // These repeat fields of `measured` where the first release wrote them.

@@ -2,6 +2,7 @@
 
 mod evidence;
 mod json;
+mod limits;
 mod page;
 mod section;
 mod summary;

@@ -44,6 +44,7 @@ pub(super) fn of(
         format!("{STYLE}<h1>{}</h1><div class=\"summary\">{cards}", escape(&summary.title));
     body += &line("", "Recommendation", &summary.recommendation);
     body += &line("", "Cost", &summary.cost);
+    body += &line("", "Cheapest design", &summary.cheapest.0);
     body.extend(summary.tiering.iter().map(|tiering| line("", "Tiered storage", tiering)));
     let class = if summary.is_validated { "verdict good" } else { "verdict bad" };
     body += &line(class, "Confidence", &summary.confidence);

@@ -1,6 +1,8 @@
 //! The first screen of a plan: recommendation, cost, confidence and every warning.
 
+use super::limits;
 use crate::experiments::plan::args::PlanArgs;
+use crate::experiments::plan::cheapest::Cheapest;
 use crate::experiments::plan::costs::total;
 use crate::experiments::plan::format::{duration, figure, quantity};
 use crate::experiments::plan::measured::{Measured, VALIDATION_ERROR_MAX, VALIDATION_RATIO_MIN};
@@ -13,6 +15,8 @@ pub(super) struct Summary {
     pub(super) recommendation: String,
     pub(super) workload: String,
     pub(super) cost: String,
+    /// The cheapest design, as a sentence and for `plan.json`.
+    pub(super) cheapest: (String, serde_json::Value),
     pub(super) confidence: String,
     /// The size and the cost with tiered storage, if `--local-retention` is set.
     pub(super) tiering: Option<String>,
@@ -31,12 +35,20 @@ impl Summary {
             Some(_) => "the software of the production cluster",
             None => measured.software(),
         };
-        let validation = validation(measured);
+        let validation =
+            validation(measured).and_then(|found| match planner.is_shape_measured(sizing) {
+                true => Ok(found),
+                false => {
+                    Err(format!("{found}, but for other partitions and clients than the plan has"))
+                }
+            });
+        let cheapest = Cheapest::of(planner);
         let missed = measured
             .checked
             .as_ref()
             .map_or(measured.has_cpu(), |checked| checked.miss.abs() > VALIDATION_ERROR_MAX);
-        let mut warnings = measurement_warnings(planner);
+        let mut warnings = limits::warnings(planner, sizing);
+        warnings.extend(measurement_warnings(planner));
         warnings.extend(sizing_warnings(planner, sizing));
         Self {
             title: format!("Capacity plan for {software}"),
@@ -44,6 +56,7 @@ impl Summary {
             recommendation: recommendation(planner, sizing),
             workload: workload(planner),
             cost: cost(planner, sizing),
+            cheapest: (cheapest.sentence(total(&planner.costs(sizing))), cheapest.json()),
             tiering,
             is_validated: validation.is_ok(),
             confidence: confidence(planner, sizing, validation),
@@ -56,6 +69,7 @@ impl Summary {
     /// The labeled sentences, most important first.
     pub(super) fn lines(&self) -> Vec<(&'static str, &String)> {
         let mut lines = vec![("Recommendation", &self.recommendation), ("Cost", &self.cost)];
+        lines.push(("Cheapest design", &self.cheapest.0));
         lines.extend(self.tiering.iter().map(|tiering| ("Tiered storage", tiering)));
         lines.push(("Confidence", &self.confidence));
         lines.extend(self.warnings.iter().map(|warning| ("Warning", warning)));

@@ -42,6 +42,7 @@ fn inputs(planner: &Planner<'_>) -> Section {
         ("peak-to-mean ratio", range(&args.peak_factor)),
         ("record size", format!("{} B", figure(planner.record_bytes()))),
         ("read fan-out", figure(planner.load(0.0).fanout)),
+        ("producers", args.target_producers.map_or("as measured".to_owned(), |n| n.to_string())),
         ("consumers per group", args.consumer_parallelism.unwrap_or(1).to_string()),
         ("retention", duration(args.retention)),
         ("replication factor", figure(args.replicas)),
@@ -50,7 +51,10 @@ fn inputs(planner: &Planner<'_>) -> Section {
         ("broker failures at peak", args.failures.to_string()),
         ("end-to-end p99 objective", args.objective.clone()),
         ("broker", format!("{cores}, {memory} GB of memory, network {network} MB/s")),
-        ("disk per broker", format!("{disk} GB, {writes} MB/s")),
+        (
+            "disk per broker",
+            format!("{disk} GB, {writes} MB/s, {} IOPS", figure(args.node_disk_iops)),
+        ),
         ("target utilization", format!("{busy}% of CPU and bandwidth, {full}% of disk space")),
     ];
     let tags = args.run.tag.iter().map(|tag| ("tag", redacted(tag)));

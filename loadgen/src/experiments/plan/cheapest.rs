@@ -1,0 +1,118 @@
+//! Searches the cheapest design that carries the load: disk size, client placement and tiering.
+
+use super::args::PlanArgs;
+use super::format::{duration, figure, quantity};
+use super::sizing::Planner;
+use super::tiering::Design;
+use crate::numbers::thousands;
+use serde_json::{Value, json};
+
+/// The largest network volume that clouds commonly offer.
+const DISK_BYTES_MAX: f64 = 16e12;
+/// Disk sizes are tried in this many steps for each halving, down to a 64th of the largest.
+const STEPS: i32 = 4;
+const ASSUMED_LOCAL_RETENTION_S: f64 = 3600.0;
+
+/// A design, and the inputs that give it.
+pub(super) struct Cheapest {
+    args: PlanArgs,
+    design: Design,
+    is_weir: bool,
+}
+
+/// The plan's inputs with each combination of the choices that the workload allows.
+fn choices(planner: &Planner<'_>) -> Vec<PlanArgs> {
+    let (given, mut all) = (planner.args, Vec::new());
+    let has_zones = given.zones > 1;
+    // The assumed prices of an object store are in USD.
+    let may_tier = given.currency == "USD" && given.retention > ASSUMED_LOCAL_RETENTION_S;
+    let tiered = given.tiering.local_retention.or(may_tier.then_some(ASSUMED_LOCAL_RETENTION_S));
+    for (local_retention, step) in
+        [None, tiered].into_iter().flat_map(|one| (0..=6 * STEPS).map(move |step| (one, step)))
+    {
+        let mut args = given.clone();
+        // Neither adds a broker, so each is at least as cheap as its alternative.
+        args.follower_fetching |=
+            has_zones && given.replicas > 1.0 && planner.load(0.0).fanout > 0.0;
+        args.has_local_producers |= has_zones && !planner.measured.has_keys();
+        args.tiering.local_retention = local_retention;
+        args.node_disk =
+            given.node_disk.max(DISK_BYTES_MAX) / (f64::from(step) / f64::from(STEPS)).exp2();
+        all.push(args);
+    }
+    all
+}
+
+impl Cheapest {
+    pub(super) fn of(planner: &Planner<'_>) -> Self {
+        let priced = |args: PlanArgs| {
+            let planner = Planner { args: &args, ..*planner };
+            let design = Design::tiered(&planner).unwrap_or_else(|| Design::of(&planner));
+            Self { is_weir: planner.measured.is_weir(), args, design }
+        };
+        let all = choices(planner).into_iter().map(priced);
+        let cheapest = all.min_by(|a, b| a.design.per_month_min.total_cmp(&b.design.per_month_min));
+        cheapest.expect("there is a choice")
+    }
+
+    /// The settings that the design needs, each with its place.
+    fn settings(&self) -> Vec<String> {
+        let (args, mut settings) = (&self.args, Vec::new());
+        if args.follower_fetching && args.zones > 1 {
+            settings.push(
+                "follower fetching (brokers: broker.rack and replica.selector.class=\
+                 org.apache.kafka.common.replica.RackAwareReplicaSelector; consumers: client.rack)"
+                    .to_owned(),
+            );
+        }
+        if args.has_local_producers && args.zones > 1 {
+            let text = "rack-aware producers (client.rack and partitioner.rack.aware=true, for records \
+                        without keys)";
+            settings.push(text.to_owned());
+        }
+        if let Some(seconds) = args.tiering.local_retention {
+            let store =
+                if self.is_weir { "weir.remote.storage.url" } else { "a remote storage plug-in" };
+            settings.push(format!(
+                "tiered storage with {} on disk (brokers: {store}; topics: \
+                 remote.storage.enable=true and local.retention.ms={:.0})",
+                duration(seconds),
+                seconds * 1e3
+            ));
+        }
+        settings
+    }
+
+    /// The result for the first screen, against the monthly cost of the plan as it was asked for.
+    pub(super) fn sentence(&self, asked_per_month: f64) -> String {
+        let (design, settings) = (&self.design, self.settings());
+        let using = match settings.is_empty() {
+            true => String::new(),
+            false => format!(
+                " It uses {}. Their effect on latency was not measured.",
+                settings.join(", ")
+            ),
+        };
+        format!(
+            "{} with {} GB of disk each and {} cost {} {} a month, or {:.0}% less.{using}",
+            quantity(design.sizing.brokers, "broker"),
+            figure(design.disk_gb_min),
+            quantity(design.partitions, "partition"),
+            thousands(design.per_month_min),
+            self.args.currency,
+            (100.0 * (1.0 - design.per_month_min / asked_per_month)).max(0.0)
+        )
+    }
+
+    /// The field `cheapest` of `plan.json`.
+    pub(super) fn json(&self) -> Value {
+        let (args, design) = (&self.args, &self.design);
+        json!({
+            "brokers": design.sizing.brokers, "binding": design.sizing.binding,
+            "partitions": design.partitions, "disk_gb": design.disk_gb_min,
+            "per_month": design.per_month_min, "follower_fetching": args.follower_fetching,
+            "rack_aware_producers": args.has_local_producers,
+            "local_retention_s": args.tiering.local_retention, "settings": self.settings(),
+        })
+    }
+}
