@@ -468,6 +468,13 @@ impl BatchBuilder {
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
+
+    /// Returns the finished batch without copying it, and begins an empty one in `buffer`.
+    pub fn take_bytes(&mut self, buffer: Vec<u8>) -> Vec<u8> {
+        let finished = std::mem::replace(&mut self.bytes, buffer);
+        self.begin(0);
+        finished
+    }
 }
 
 #[cfg(test)]

@@ -333,6 +333,14 @@ impl ChunkWriter {
         taken
     }
 
+    /// Appends bytes that will be read at once, and therefore stay in the CPU cache. They must fit.
+    pub fn append_cached(&mut self, bytes: &[u8]) {
+        assert!(bytes.len() <= self.remaining(), "the caller has made room");
+        // SAFETY: as in `append`.
+        unsafe { self.at(self.filled()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        self.filled += bytes.len() as u32;
+    }
+
     /// Shares written bytes.
     #[must_use]
     pub fn share(&self, range: Range<usize>) -> SharedBytes {

@@ -251,6 +251,19 @@ pub fn put_topics_request<'t, 'b>(
     timeout_ms: i32,
     parts: impl Iterator<Item = (TopicRef<'t>, i32, &'b [u8])> + Clone,
 ) {
+    let fields = (transactional_id, acks, timeout_ms);
+    put_request_around(out, version, fields, parts, Vec::extend_from_slice);
+}
+
+/// Like [`put_topics_request`], but `put_batch` is called where each batch belongs, so that the
+/// caller can send the batches without copying them into `out`.
+pub fn put_request_around<'t, 'b>(
+    out: &mut Vec<u8>,
+    version: i16,
+    (transactional_id, acks, timeout_ms): (Option<&str>, i16, i32),
+    parts: impl Iterator<Item = (TopicRef<'t>, i32, &'b [u8])> + Clone,
+    mut put_batch: impl FnMut(&mut Vec<u8>, &'b [u8]),
+) {
     let flexible = version >= 9;
     put_string(out, transactional_id, flexible);
     out.extend_from_slice(&acks.to_be_bytes());
@@ -268,7 +281,7 @@ pub fn put_topics_request<'t, 'b>(
         for (_, index, batch) in rest.by_ref().take(same) {
             out.extend_from_slice(&index.to_be_bytes());
             put_count(out, Some(batch.len()), flexible);
-            out.extend_from_slice(batch);
+            put_batch(out, batch);
             put_no_tags(out, flexible);
         }
         put_no_tags(out, flexible);

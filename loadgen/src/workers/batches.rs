@@ -81,12 +81,17 @@ impl PartitionQueue {
         (mut bytes, planned): (Vec<u8>, Vec<Nanos>),
     ) -> &SealedBatch {
         let open = &mut self.open;
-        bytes.extend_from_slice(open.builder.finish(codec));
+        let finished = open.builder.finish(codec);
+        if codec == Compression::None {
+            bytes = open.builder.take_bytes(bytes);
+        } else {
+            // The builder's buffer is as large as the uncompressed records, so it is not queued.
+            bytes.extend_from_slice(finished);
+            open.builder.begin(0);
+        }
         let (first_sequence, opened) = (open.first_sequence, open.opened);
         open.first_sequence = open.next_sequence();
         let planned = std::mem::replace(&mut open.planned, planned);
-        // This releases the memory of an unusually large batch.
-        open.builder.begin(0);
         self.sealed.push_back(SealedBatch {
             slot,
             bytes,

@@ -7,7 +7,7 @@ use crate::workers::sender::{BatchSender, Known, RETRY};
 use crate::workers::transaction::Transactions;
 use client::{Connection, Settings};
 use model::ErrorCode;
-use runtime::clock;
+use runtime::clock::{self, Nanos};
 use runtime::{race, spawn, timer};
 use std::rc::Rc;
 use std::time::Duration;
@@ -135,6 +135,11 @@ async fn identity_at(address: &str, settings: &Settings) -> Result<model::Produc
     }
 }
 
+/// Ticks are multiples of `TICK`, so that all producers of a thread share one wake-up.
+fn next_tick(now: Nanos) -> Nanos {
+    Nanos((now.0 + 1).next_multiple_of(TICK.as_nanos() as u64))
+}
+
 /// Makes and sends what is due until nothing more is planned.
 async fn produce(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
     let args = &outbox.producer.args;
@@ -153,9 +158,9 @@ async fn produce(outbox: &Rc<BatchSender>, making: &mut Accumulator) {
             runtime::yield_now().await;
             continue;
         }
-        let mut wake_at = if full { now + RETRY } else { next_due.max(now + TICK) };
+        let mut wake_at = if full { now + RETRY } else { next_due.max(next_tick(now)) };
         if let Some(due) = linger_end {
-            wake_at = wake_at.min(due.max(now + TICK));
+            wake_at = wake_at.min(due.max(next_tick(now)));
         }
         wake_at = transaction_ends.map_or(wake_at, |at| wake_at.min(at));
         if full {

@@ -238,16 +238,16 @@ impl BatchSender {
             let (topic, partition) = layout.place(batch.slot);
             (TopicRef::Name(topic), partition, &batch.bytes[..])
         });
-        produce::put_topics_request(
-            &mut out,
-            link.version,
-            self.transactions.as_ref().map(Transactions::id),
-            args.acks.code(),
-            args.request_timeout_ms as i32,
-            parts,
-        );
-        finish_frame(&mut out, 0, 0);
-        pieces.push(self.keep(&out));
+        let transactional_id = self.transactions.as_ref().map(Transactions::id);
+        let fields = (transactional_id, args.acks.code(), args.request_timeout_ms as i32);
+        let mut positions = self.batch_positions.borrow_mut();
+        positions.clear();
+        produce::put_request_around(&mut out, link.version, fields, parts, |out, _| {
+            positions.push(out.len());
+        });
+        let batch_bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
+        finish_frame(&mut out, 0, batch_bytes);
+        pieces.push(self.assemble(&out, &positions, batches, out.len() + batch_bytes));
         Rc::clone(&link.connection.socket)
     }
 
@@ -266,15 +266,28 @@ impl BatchSender {
         }
     }
 
-    fn keep(&self, bytes: &[u8]) -> SharedBytes {
+    /// Copies a request of `bytes` into one chunk: its fields, with the batches at `positions`.
+    fn assemble(
+        &self,
+        fields: &[u8],
+        positions: &[usize],
+        batches: &[SealedBatch],
+        bytes: usize,
+    ) -> SharedBytes {
         let mut chunks = self.chunks.borrow_mut();
-        if bytes.len() > REQUEST_CHUNK_BYTES {
-            return SharedBytes::copy_of(bytes);
+        let mut chunk = match bytes > REQUEST_CHUNK_BYTES {
+            true => ChunkWriter::with_capacity(bytes),
+            false => chunks.take_or_grow(),
+        };
+        let mut from = 0;
+        for (&position, batch) in positions.iter().zip(batches) {
+            chunk.append_cached(&fields[from..position]);
+            chunk.append_cached(&batch.bytes);
+            from = position;
         }
-        let mut chunk: ChunkWriter = chunks.take_or_grow();
-        chunk.append(bytes);
-        let kept = chunk.share(0..bytes.len());
+        chunk.append_cached(&fields[from..]);
+        let request = chunk.share(0..bytes);
         chunks.retire(chunk);
-        kept
+        request
     }
 }

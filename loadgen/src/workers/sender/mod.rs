@@ -94,6 +94,8 @@ pub(super) struct BatchSender {
     spare: RefCell<Vec<(Vec<u8>, Vec<Nanos>)>>,
     chunks: RefCell<ChunkPool>,
     scratch: RefCell<Vec<u8>>,
+    /// Where the batches of the request in `scratch` belong.
+    batch_positions: RefCell<Vec<usize>>,
 }
 
 impl BatchSender {
@@ -137,6 +139,7 @@ impl BatchSender {
             spare: RefCell::default(),
             chunks: RefCell::new(ChunkPool::new(REQUEST_CHUNK_BYTES, 64, 0)),
             scratch: RefCell::default(),
+            batch_positions: RefCell::default(),
             producer,
         });
         outbox.lead();
