@@ -44,7 +44,9 @@ impl SegmentCheck {
         let starts =
             entries.map(|one| (one.position, segment.base.plus(one.relative_offset.into())));
         let deleted = starts.take_while(|(_, offset)| *offset <= self.log_start);
-        deleted.filter(|(position, _)| *position > 0).last().unwrap_or((0, segment.base))
+        let start = deleted.filter(|(position, _)| *position > 0).last();
+        assert!(start.is_none_or(|(_, at)| at <= self.log_start), "no live record is skipped");
+        start.unwrap_or((0, segment.base))
     }
 
     fn is_intact(&self, batch: RecordBatch<'_>) -> bool {
