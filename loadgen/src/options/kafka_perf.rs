@@ -374,10 +374,6 @@ mod tests {
             ),
             ("producer --topic t --num-records 1 --throughput 5", "--record-size"),
             ("e2e a:1 t many all 100", "many"),
-            (
-                "producer --topic t --num-records 1 --record-size 9 --throughput 5 --producer-props x.y=1",
-                "x.y",
-            ),
         ] {
             let why = flags(line).unwrap_err();
             assert!(why.contains(named), "{line}: {why}");

@@ -289,12 +289,15 @@ pub(crate) fn driver(text: &str, path: &str) -> Result<Translation, String> {
         return Err(format!("driverClass {class}: only the Kafka driver is supported"));
     }
     let mut pairs = Pairs::new();
-    let mut is_secured = false;
+    let (mut is_secured, mut has_security_settings) = (false, false);
     for name in SECTIONS {
         let mut section = fields.properties(name)?;
         is_secured |= section.iter().any(|(name, value)| {
             name == "security.protocol" && !value.eq_ignore_ascii_case("PLAINTEXT")
         });
+        has_security_settings |= section
+            .iter()
+            .any(|(name, _)| name != "security.protocol" && is_security_setting(name));
         section.retain(|(name, _)| !is_security_setting(name));
         translate(&section).map_err(|why| format!("{name}: {why}"))?;
         pairs.extend(section);
@@ -305,6 +308,10 @@ pub(crate) fn driver(text: &str, path: &str) -> Result<Translation, String> {
     to.notes.extend(given.notes);
     if is_secured {
         to.set("command-config", format!("{DRIVER}{path}"));
+    } else if has_security_settings {
+        to.notes.push(
+            "ignoring the TLS and SASL properties, because security.protocol is PLAINTEXT".into(),
+        );
     }
     if let Some(factor) = fields.number("replicationFactor")? {
         to.set("replication-factor", factor);
@@ -430,6 +437,9 @@ mod tests {
                     replicationFactor: 3\ntopicConfig: |\n  min.insync.replicas=2\ncommonConfig: |\n  bootstrap.servers=a:1\n\
                     producerConfig: |\n  acks=all\n  linger.ms=1\nconsumerConfig: |\n  auto.offset.reset=earliest\n";
         let expected = [
+            "--linger-ms=0",
+            "--prefer-idempotence",
+            "--commit-every-poll",
             "--bootstrap-server=a:1",
             "--acks=all",
             "--linger-ms=1",
@@ -437,9 +447,8 @@ mod tests {
             "--topic-config=min.insync.replicas=2",
         ];
         assert_eq!(driver(text).unwrap().flags, expected);
-        assert!(
-            driver("commonConfig: sasl.mechanism=PLAIN").unwrap_err().contains("--command-config")
-        );
+        let notes = driver("commonConfig: sasl.mechanism=PLAIN").unwrap().notes;
+        assert!(notes.concat().contains("security.protocol is PLAINTEXT"), "{notes:?}");
         assert!(driver("driverClass: pulsar").unwrap_err().contains("pulsar"));
     }
 }

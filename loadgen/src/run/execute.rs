@@ -230,7 +230,8 @@ async fn racks(
     let Some(own) = &args.client_rack else { return Ok(Racks::default()) };
     let metadata = cluster::metadata(connection, topics).await;
     let unknown = || Failure::unreachable("--client-rack: the cluster returned no metadata");
-    let racks = Racks::of(&metadata.ok_or_else(unknown)?, layout);
+    let slot_of = |topic: &str, partition| layout.slot_of(topic, partition);
+    let racks = Racks::of(&metadata.ok_or_else(unknown)?, layout.slots(), slot_of);
     for rack in own.split(',').map(str::trim).filter(|rack| !racks.has_rack(rack)) {
         status!(
             "loadgen: no broker has broker.rack={rack}, so all bytes of its clients cross racks"

@@ -61,7 +61,7 @@ pub(crate) struct RunResult {
     /// The same counts by codes that do not change between releases.
     #[serde(default)]
     pub(crate) error_codes: BTreeMap<String, u64>,
-    /// Records scheduled during the measurement that were given up without an acknowledgement.
+    /// Records scheduled during the measurement that failed without an acknowledgement.
     pub(crate) failed_records: u64,
     /// Records scheduled during the measurement that the generator could not send.
     pub(crate) unsent_records: u64,

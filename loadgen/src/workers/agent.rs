@@ -234,23 +234,48 @@ pub(crate) async fn serve(args: AgentArgs, session: Session) -> Result<ExitStatu
     }
 }
 
-async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), String> {
-    let inbox = Inbox::<AgentRequest>::of(&channel, ASK_BYTES_MAX);
-    let wire = Wire { channel };
-    let share = loop {
-        // Others wait for their turn: who says nothing has none.
-        let ask = inbox.next_by(clock::now() + ANSWER_WITHIN).await?;
-        match ask.ok_or("the peer sent no message")? {
+/// Answers the coordinator until it assigns a share. Returns `None` if it only asks for the cores.
+async fn receive_share(inbox: &Inbox<AgentRequest>, wire: &Wire) -> Result<Option<Share>, String> {
+    loop {
+        // Other coordinators are waiting, so a silent one is disconnected.
+        let request = inbox.next_by(clock::now() + ANSWER_WITHIN).await?;
+        match request.ok_or("the peer sent no message")? {
             AgentRequest::Ping(number) => {
                 wire.send(&AgentResponse::Pong(number, clock::now().0)).await?
             }
             AgentRequest::Cores => {
-                return wire.send(&AgentResponse::Cores(runtime::thread::cpus().len())).await;
+                wire.send(&AgentResponse::Cores(runtime::thread::cpus().len())).await?;
+                return Ok(None);
             }
-            AgentRequest::Prepare(share) => break *share,
+            AgentRequest::Prepare(share) => return Ok(Some(*share)),
             _ => return Err("protocol error: expected a prepare request first".to_owned()),
         }
-    };
+    }
+}
+
+/// The consumer positions that differ from those in `reported`, with times on the run's clock.
+fn changed_places(
+    progress: &Progress,
+    reported: &mut [(i64, u64)],
+    clock_offset: i64,
+) -> Vec<(usize, i64, u64)> {
+    let mut places = Vec::new();
+    for (at, place) in progress.places.iter().enumerate() {
+        let planned = place.last_planned.load(Relaxed);
+        let now = (place.position.load(Relaxed), planned);
+        if std::mem::replace(&mut reported[at], now) != now {
+            // 0 stands for no record, on every clock.
+            let on_run_clock = planned.checked_add_signed(clock_offset).filter(|_| planned > 0);
+            places.push((at, now.0, on_run_clock.unwrap_or(0)));
+        }
+    }
+    places
+}
+
+async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), String> {
+    let inbox = Inbox::<AgentRequest>::of(&channel, ASK_BYTES_MAX);
+    let wire = Wire { channel };
+    let Some(share) = receive_share(&inbox, &wire).await? else { return Ok(()) };
     let prepared = prepare(share);
     let (job, payloads, received, _copies) = match prepared {
         Ok(prepared) => prepared,
@@ -306,16 +331,7 @@ async fn take_share(channel: Rc<Channel>, session: &Session) -> Result<(), Strin
         }
         if clock::now() >= tell_at && consuming {
             tell_at = clock::now() + TELL_EVERY;
-            let mut places = Vec::new();
-            for (at, place) in progress.places.iter().enumerate() {
-                let planned = place.last_planned.load(Relaxed);
-                let now = (place.position.load(Relaxed), planned);
-                if std::mem::replace(&mut told[at], now) != now {
-                    // 0 stands for no record, on every clock.
-                    let on_run_clock = planned.checked_add_signed(offset).filter(|_| planned > 0);
-                    places.push((at, now.0, on_run_clock.unwrap_or(0)));
-                }
-            }
+            let places = changed_places(&progress, &mut told, offset);
             let cpu_now = cpu_us();
             wire.send(&AgentResponse::Progress(Box::new(AgentProgress {
                 sent: progress.sent.load(Relaxed),

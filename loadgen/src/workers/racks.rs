@@ -1,7 +1,6 @@
 //! The racks of the brokers, and the count of the bytes that cross between racks.
 
 use crate::verdict::result::RackTraffic;
-use crate::workers::layout::Layout;
 use wire::messages::MetadataResponse;
 
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -20,7 +19,11 @@ pub(crate) struct Racks {
 }
 
 impl Racks {
-    pub(crate) fn of(metadata: &MetadataResponse, layout: &Layout) -> Self {
+    pub(crate) fn of(
+        metadata: &MetadataResponse,
+        slots: usize,
+        slot_of: impl Fn(&str, i32) -> Option<usize>,
+    ) -> Self {
         let brokers = metadata.brokers.iter().map(|one| Broker {
             id: one.node_id,
             address: format!("{}:{}", one.host, one.port),
@@ -28,11 +31,11 @@ impl Racks {
         });
         let brokers: Vec<Broker> = brokers.collect();
         let rack = |id: i32| brokers.iter().find(|one| one.id == id)?.rack.as_deref();
-        let mut remote_followers = vec![0; layout.slots()];
+        let mut remote_followers = vec![0; slots];
         for topic in &metadata.topics {
             for one in &topic.partitions {
                 let name = topic.name.as_deref().unwrap_or_default();
-                let Some(slot) = layout.slot_of(name, one.partition_index) else { continue };
+                let Some(slot) = slot_of(name, one.partition_index) else { continue };
                 let remote =
                     one.replica_nodes.iter().filter(|id| rack(**id) != rack(one.leader_id));
                 remote_followers[slot] = remote.count() as u64;

@@ -81,7 +81,7 @@ fn errors_name_the_option_without_its_secret() {
         ("--scenario|input", "\nbroker-config = [\"ssl.key.password=MARK]", "line 2"),
         ("--scenario|input", "agents-secret = \"MARK\"", "--agents-secret"),
         ("--driver|input", "commonConfig: [\"ssl.key.password=MARK\n", "YAML"),
-        ("--driver|input", "commonConfig: ssl.key.password=MARK", "--command-config"),
+        ("--dry-run|--driver|input", "commonConfig: ssl.key.password=MARK", "PLAINTEXT"),
         ("--driver|input", "commonConfig:\n  ssl.key.password: MARK", "commonConfig"),
         ("sweep|--vary|broker-config=ssl.key.password=a,MARK", "", "KEY=VALUE"),
         (&format!("{perf}|--producer-props|ssl.key.password:MARK"), "", "ssl.key.password"),

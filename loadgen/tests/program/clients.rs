@@ -129,7 +129,7 @@ fn throttle_times_are_honoured_and_reported() {
     assert!(number(&json, "/batches/requests") <= 40.0, "{text}");
     assert!(number(&json, "/batches/fetches") <= 40.0, "{text}");
     assert_eq!(json["throughput"]["consumed_records"], 400, "{text}");
-    assert!(text.contains("quota") && text.contains("200 ms"), "{text}");
+    assert!(text.contains("The cluster throttled") && text.contains("200 ms"), "{text}");
 }
 
 #[test]
@@ -229,4 +229,63 @@ fn a_share_group_follows_new_leaders() {
         json["verification"]["complete"] == true && json["verification"]["lost"] == 0,
         "{text}"
     );
+}
+
+#[test]
+fn rack_aware_clients_keep_their_bytes_in_their_racks() {
+    let _machine = MACHINE.read();
+    let racks = |flags: &str| {
+        let (dir, load) = (temporary(), "--rate 600 --duration 1s --warmup 2s --quiet");
+        let line = format!("--brokers 3 --partitions 3 --producers 3 --consumers 3 {load} {flags}");
+        let output = loadgen(&words(&line), &dir);
+        let found = result(&dir);
+        assert_eq!(found["verification"]["lost"], 0, "{output:?}");
+        let bytes = |name: &str| found["racks"][format!("{name}_bytes")].as_f64().unwrap();
+        let produced = bytes("produce");
+        let shares =
+            [bytes("produce_cross_rack") / produced, bytes("fetch_cross_rack") / bytes("fetch")];
+        (shares, bytes("replication_cross_rack") / produced)
+    };
+    let ([produced, fetched], replicated) = racks("--client-rack a,b,c --rack-aware-partitioner");
+    assert!(produced == 0.0 && fetched < 0.5 && replicated == 2.0, "{produced} {fetched}");
+    let ([produced, _], _) = racks("--client-rack a,b,c");
+    assert!((0.5..0.8).contains(&produced), "{produced}");
+}
+
+#[test]
+fn a_consumer_commits_after_its_polls_if_it_is_told_to() {
+    static COMMITS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+    const OFFSET_COMMIT: i16 = 8;
+    let _machine = MACHINE.read();
+    let broker = Broker::proxied(Duration::ZERO, |key, _| {
+        COMMITS.fetch_add(u64::from(key == OFFSET_COMMIT), std::sync::atomic::Ordering::Relaxed);
+    });
+    let (_, text, json) =
+        broker.run("--rate 20 --duration 2s --warmup 0s --acks 1 --commit-every-poll");
+    let (commits, fetches) = (
+        COMMITS.load(std::sync::atomic::Ordering::Relaxed),
+        json["batches"]["fetches"].as_u64().unwrap(),
+    );
+    assert!(commits > fetches / 2 && commits <= fetches + 2, "{commits} of {fetches}: {text}");
+}
+
+#[test]
+fn the_summary_excludes_the_drain_and_failed_records_never_pass() {
+    let _machine = MACHINE.read();
+    let broker = Broker::proxied(Duration::from_millis(100), |_, _| {});
+    let line = "--rate max --batch-size 1 --max-in-flight 1 --buffer-memory 1000000 --consumers 0";
+    let (code, text, json) =
+        broker.run(&format!("{line} --duration 1s --warmup 0s --drain-timeout 1s"));
+    // A request has one record, and at most ten requests fit into the second.
+    let row = text.lines().find(|line| line.starts_with("  acknowledged")).expect(&text);
+    assert!(words(row)[2].parse::<f64>().unwrap() <= 10.0, "{text}");
+    assert!(code == Some(4) && json["failed_records"].as_u64() > Some(500), "{text}");
+}
+
+#[test]
+#[ignore = "needs the whole machine: cargo xtask check --long --parts loadgen"]
+fn every_figure_matches_its_known_value() {
+    let _machine = MACHINE.write();
+    let output = loadgen(&["selftest", "--accuracy"], &temporary());
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }

@@ -94,7 +94,10 @@ fn tiered_storage_is_sized_and_priced_beside_the_plan_without_it() {
         assert_eq!(plan.json[field], local.json[field], "{field}: {}", plan.stderr);
     }
     assert!(local.json["tiering"].is_null() && !local.markdown.contains("Tiered"));
-    assert!(plan.number("/tiering/brokers") < plan.number("/brokers"));
+    // Uploads read the disk, so tiering saves brokers only where the disk's bandwidth allows it.
+    assert_eq!(plan.number("/tiering/brokers"), plan.number("/brokers"));
+    let fast = Plan::of_json(&plan.json, "--node-disk-rate 2G --node-disk-iops 100k");
+    assert!(fast.number("/tiering/brokers") < fast.number("/brokers"));
     for report in [&plan.stdout, &plan.markdown, &plan.html] {
         assert!(report.contains("with tiering") && report.contains("PUT requests"), "{report}");
     }
@@ -252,7 +255,16 @@ fn the_load_that_a_cluster_carries_needs_exactly_that_cluster() {
 fn validation_requires_three_times_the_fitted_rate_and_a_small_error() {
     let mut json = Plan::of_earlier("").json;
     json["measured"]["checked"]["rate"] = 90_000.into();
-    let validated = Plan::of_json(&json, "");
+    let other_shape = Plan::of_json(&json, "");
+    assert!(other_shape.code == 0 && other_shape.json["validated"] == false);
+    let fleet = serde_json::json!({ "partitions": 56, "producers": 10, "consumers": 10 });
+    json["measured"]["scale_model"] = serde_json::json!({
+        "planned": fleet, "planned_rate": 138_000, "scaled": fleet, "cpu_factor": 1,
+        "observed": json["measured"]["runs"][0],
+    });
+    let many_clients = Plan::of_json(&json, "--consumer-parallelism 1000");
+    assert_eq!(many_clients.json["validated"], false);
+    let validated = Plan::of_json(&json, "--target-producers 10 --consumer-parallelism 10");
     assert!(validated.code == 0 && validated.json["validated"] == true);
     json["measured"]["checked"]["miss"] = 0.25.into();
     let missed = Plan::of_json(&json, "");

@@ -88,10 +88,9 @@ impl Cheapest {
         let (design, settings) = (&self.design, self.settings());
         let using = match settings.is_empty() {
             true => String::new(),
-            false => format!(
-                " It uses {}. Their effect on latency was not measured.",
-                settings.join(", ")
-            ),
+            false => {
+                format!(" It uses {}. The effect on latency was not measured.", settings.join(", "))
+            }
         };
         format!(
             "{} with {} GB of disk each and {} cost {} {} a month, or {:.0}% less.{using}",

@@ -28,13 +28,16 @@ impl Comparison {
     /// The result for the first screen.
     pub(super) fn sentence(&self, args: &PlanArgs) -> String {
         let (local, tiered) = (total(&self.local.costs), total(&self.tiered.costs));
+        let change = match self.tiered.sizing.brokers == self.local.sizing.brokers {
+            true => "as before".to_owned(),
+            false => format!("instead of {}", figure(self.local.sizing.brokers)),
+        };
         format!(
-            "With {} of local retention, run {} instead of {}, limited by {}, and keep {} GB in an \
+            "With {} of local retention, run {} {change}, limited by {}, and keep {} GB in an \
              object store. That costs {} {} a month instead of {}. The CPU time of uploads is an \
              input, not a measurement.",
             duration(self.local_retention_s),
             quantity(self.tiered.sizing.brokers, "broker"),
-            figure(self.local.sizing.brokers),
             limit_label(self.tiered.sizing.binding),
             figure(self.tiered.store_gb),
             thousands(tiered),
