@@ -8,7 +8,7 @@ use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
 use crate::load::schedule::Profile;
 use crate::load::{Rate, number, seconds};
-use crate::numbers::thousands;
+use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::options::flags::Variant;
 use crate::options::{applicability, given};
@@ -435,9 +435,9 @@ fn report(
     });
     let headline = match confirmed {
         Some(rate) => format!(
-            "{} records/s sustained ({} confirmations passed); {}",
+            "{} records/s sustained ({} passed); {}",
             thousands(rate),
-            args.confirm,
+            counted(f64::from(args.confirm), "confirmation"),
             above.clone().unwrap_or_else(|| "no higher rate was tried".to_owned())
         ),
         None => {

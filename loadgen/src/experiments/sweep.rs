@@ -2,7 +2,7 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::experiments::batch;
-use crate::numbers::thousands;
+use crate::numbers::{counted, thousands};
 use crate::options::args::Args;
 use crate::options::flags::{self, Variant};
 use crate::options::{applicability, given};
@@ -194,7 +194,7 @@ fn summary(variants: &[Variant], repeat: u32) -> String {
     let minutes = (variants.iter().map(seconds).sum::<f64>() * f64::from(repeat) / 60.0).ceil();
     let time = match variants.iter().any(|run| run.args.num_records.is_some()) {
         true => String::new(),
-        false => format!(": about {minutes:.0} minutes"),
+        false => format!(": about {}", counted(minutes, "minute")),
     };
     format!("{} combinations x {repeat}, in random order{time}", variants.len())
 }

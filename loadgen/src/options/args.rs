@@ -476,7 +476,14 @@ impl Args {
     pub(crate) fn producer_count(&self) -> usize {
         let cores = runtime::thread::cpus().len();
         let slots = self.partitions as usize * self.topics as usize;
-        self.producers.map_or(cores.min(slots), |n| n as usize)
+        let default = cores.min(slots).next_multiple_of(self.producer_racks());
+        self.producers.map_or(default, |n| n as usize)
+    }
+
+    /// The racks that each need a producer, because producers send only to their own.
+    pub(crate) fn producer_racks(&self) -> usize {
+        let racks = self.client_rack.as_ref().filter(|_| self.rack_aware_partitioner);
+        racks.map_or(1, |racks| racks.split(',').count())
     }
 
     pub(crate) fn consumer_count(&self) -> usize {

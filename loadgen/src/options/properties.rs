@@ -127,6 +127,8 @@ fn translate_one(name: &str, value: &str, to: &mut Translation) -> Result<(), St
         |known: &&str| name == *known || (known.ends_with('.') && name.starts_with(known));
     let (keyword, shown) = (value.to_ascii_lowercase(), property_name(name));
     match (name, flag_in(&FLAGS), flag_in(&KEYWORD_FLAGS)) {
+        // Both sizes give every record a batch of its own.
+        ("batch.size", Some(flag), _) if value == "0" => to.set(flag, 1),
         (_, Some(flag), _) => to.set(flag, value),
         (_, _, Some(flag)) => to.set(flag, keyword),
         ("enable.idempotence", ..) => match keyword.as_str() {

@@ -155,6 +155,7 @@ pub(crate) fn findings(result: &RunResult) -> Vec<Finding> {
     let circumstances = (throttling("produce", result.throttle.produce).into_iter())
         .chain(throttling("fetch", result.throttle.fetch))
         .chain(quota_limit(result))
+        .chain(slow_consumers(result))
         .chain(own_limit(result))
         .chain(spoiled(result))
         .chain(racks(result))
@@ -224,6 +225,26 @@ fn undrained(result: &RunResult) -> Option<String> {
     is_explained.then(|| text.to_owned())
 }
 
+/// Consumers that fall behind do not fail a run, because that can be its purpose.
+fn slow_consumers(result: &RunResult) -> Option<String> {
+    const KEPT_UP: f64 = 0.9;
+    const LAG_MS_MIN: f64 = 500.0;
+    let (throughput, groups) = (&result.throughput, &result.lag.groups);
+    let each = throughput.consumed_per_s / groups.len().max(1) as f64;
+    let is_slow = each < KEPT_UP * throughput.acknowledged_per_s
+        && result.latency.end_to_end.p90_ms.is_some_and(|ms| ms > LAG_MS_MIN);
+    let is_growing = groups.iter().any(|group| group.trend == "growing");
+    (!groups.is_empty() && (is_slow || is_growing) && result.backlog.is_none()).then(|| {
+        format!(
+            "The consumers fell behind: a group read {} of {} records/s, so the end-to-end latencies \
+             include a growing lag. If more --consumers or a larger --max-partition-fetch-bytes do \
+             not help, the cluster or the network is the limit.",
+            thousands(each),
+            thousands(throughput.acknowledged_per_s)
+        )
+    })
+}
+
 fn throttling(api: &str, throttle: ThrottleFound) -> Option<String> {
     (throttle.responses > 0).then(|| {
         format!(
@@ -266,12 +287,14 @@ fn spoiled(result: &RunResult) -> Option<String> {
 fn racks(result: &RunResult) -> Option<String> {
     let racks = result.racks?;
     let mb = |bytes: u64| format!("{:.1}", bytes as f64 / 1e6);
+    let fetched = match racks.fetch_bytes {
+        0 => "fetches not measured".to_owned(),
+        all => format!("{} of {} MB fetched", mb(racks.fetch_cross_rack_bytes), mb(all)),
+    };
     Some(format!(
-        "Between racks went {} of {} MB produced, {} of {} MB fetched, and {} MB of replication.",
+        "This traffic crossed racks: {} of {} MB produced, {fetched}, and {} MB of replication.",
         mb(racks.produce_cross_rack_bytes),
         mb(racks.produce_bytes),
-        mb(racks.fetch_cross_rack_bytes),
-        mb(racks.fetch_bytes),
         mb(racks.replication_cross_rack_bytes)
     ))
 }

@@ -173,7 +173,9 @@ fn own_limit(
     (latency, lag): (&Latencies, &Lag),
     met: f64,
 ) -> Option<Limited> {
-    let is_behind = validity::is_behind(found, met);
+    // Records that failed are no sign that loadgen was too slow.
+    let failed = produced.failed as f64 / (produced.sent + produced.unsent).max(1) as f64;
+    let is_behind = validity::is_behind(found, met + failed);
     Evidence { found, produced, consumed, latency, lag, is_behind }.limit()
 }
 

@@ -2,7 +2,7 @@
 
 use crate::exit::{ExitStatus, Failure};
 use crate::load::payload::Payloads;
-use crate::options::args::Args;
+use crate::options::args::{Acks, Args};
 use crate::options::faults::Fault;
 use crate::report;
 use crate::run::backlog::Backlog;
@@ -53,6 +53,8 @@ const ASSIGNED_WITHIN: Duration = Duration::from_secs(60);
 /// A run that was cut short is given so long to be read to its end; any other has as long at least.
 const DRAIN_CUT_SHORT: Duration = Duration::from_secs(2);
 const DRAIN_MIN: Duration = Duration::from_secs(2);
+/// With `acks=0`, missing records count as lost once none has arrived for this long.
+const UNACKNOWLEDGED_QUIET: Duration = Duration::from_secs(1);
 /// Whatever the cluster does, a run ends: its workers, the last look at the lag, and what is removed are waited for so
 /// long, 10 s together.
 const ENDED_WITHIN: Duration = STOP_WITHIN.saturating_add(Duration::from_secs(1));
@@ -316,7 +318,7 @@ async fn measure(
     let limit = drained_by(&args, window, cut.is_some());
     let drained = match &cut {
         Some(AbortReason::Gone(_)) => None,
-        _ => drain(&args, &mut sampler, &mut monitor, &ready.intervals, limit).await,
+        _ => drain(&ready, &mut sampler, &mut monitor, limit).await,
     };
     let _ = within(LAST_LOOK_WITHIN, sampler.sample()).await;
     crew.stop_consumers();
@@ -634,19 +636,32 @@ fn drained_by(args: &Args, window: Window, is_cut: bool) -> Nanos {
 
 /// Waits until everything there is was read; `None` if the time-out came first.
 async fn drain(
-    args: &Args,
+    ready: &Ready,
     sampler: &mut LagSampler,
     monitor: &mut Monitor<'_>,
-    received: &Receiver<Interval>,
     limit: Nanos,
 ) -> Option<f64> {
-    let start = clock::now();
+    let (args, progress, start) = (&ready.args, &ready.job.progress, clock::now());
+    let mut last_change = (progress.consumed.load(Relaxed), start);
     if args.consumer_count() == 0 {
         return Some(0.0);
     }
     loop {
         match timer::before(Some(limit), sampler.is_drained()).await {
-            Some(Ok(true)) => return Some(clock::now().since(start) as f64 / 1e9),
+            Some(Ok(true)) if args.acks != Acks::None => {
+                return Some(clock::now().since(start) as f64 / 1e9);
+            }
+            // Without acknowledgements, records may still be on their way to the log end.
+            Some(Ok(true)) => {
+                let consumed = progress.consumed.load(Relaxed);
+                if consumed != last_change.0 {
+                    last_change = (consumed, clock::now());
+                }
+                let has_all = consumed >= progress.acked.load(Relaxed) * u64::from(args.groups);
+                if has_all || clock::now() >= last_change.1 + UNACKNOWLEDGED_QUIET {
+                    return Some(last_change.1.since(start) as f64 / 1e9);
+                }
+            }
             None => {
                 sampler.forget_connections();
                 return None;
@@ -656,7 +671,7 @@ async fn drain(
         }
         timer::sleep(Duration::from_millis(5)).await;
         if clock::now() >= monitor.next_wake() {
-            monitor.tick(received, &None);
+            monitor.tick(&ready.intervals, &None);
         }
     }
 }

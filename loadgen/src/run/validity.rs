@@ -339,6 +339,11 @@ fn notes_on_records(
             verification.repeated_by_retry, verification.reordered_by_retry
         ));
     }
+    if args.producer_count() < args.producer_racks() {
+        let note =
+            "some racks have no producer, so their leaders received no records; raise --producers";
+        notes.push(note.to_owned());
+    }
     if args.acks == Acks::None {
         notes.push(
             "with acks=0, the broker does not confirm that it received the records".to_owned(),

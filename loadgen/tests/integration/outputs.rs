@@ -85,7 +85,11 @@ fn errors_name_the_option_without_its_secret() {
         ("--driver|input", "commonConfig:\n  ssl.key.password: MARK", "commonConfig"),
         ("sweep|--vary|broker-config=ssl.key.password=a,MARK", "", "KEY=VALUE"),
         (&format!("{perf}|--producer-props|ssl.key.password:MARK"), "", "ssl.key.password"),
-        (&format!("{perf}|--producer.config|input"), "ssl.keystore.key=a\nMARK", "input"),
+        (
+            &format!("{perf}|--producer.config|input|--bootstrap-server|127.0.0.1:1"),
+            "ssl.keystore.key=a\nMARK",
+            "not shown",
+        ),
     ] {
         let terminal = run(arguments, input).terminal;
         assert!(terminal.contains(expected), "loadgen {arguments}: {terminal}");

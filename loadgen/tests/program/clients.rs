@@ -31,13 +31,18 @@ impl Broker {
 
     /// A broker behind a proxy that delays each response and passes it to `edit` with its API key.
     fn proxied(delay: Duration, edit: fn(i16, &mut [u8])) -> Self {
+        Self::behind((Duration::ZERO, delay), edit)
+    }
+
+    /// The same proxy, which also takes the first of `times` for each produce request.
+    fn behind(times: (Duration, Duration), edit: fn(i16, &mut [u8])) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let advertised = listener.local_addr().unwrap().to_string();
         let mut broker = Self::start(&format!("--advertised.listeners {advertised}"));
         let address = std::mem::replace(&mut broker.address, advertised);
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                forward(client, TcpStream::connect(&address).unwrap(), delay, edit);
+                forward(client, TcpStream::connect(&address).unwrap(), times, edit);
             }
         });
         broker
@@ -69,13 +74,20 @@ fn frame(mut stream: &TcpStream) -> Option<Vec<u8>> {
     stream.read_exact(&mut frame[4..]).ok().map(|()| frame)
 }
 
-fn forward(client: TcpStream, server: TcpStream, delay: Duration, edit: fn(i16, &mut [u8])) {
+fn forward(
+    client: TcpStream,
+    server: TcpStream,
+    (pause, delay): (Duration, Duration),
+    edit: fn(i16, &mut [u8]),
+) {
     let ((sent, keys), (received, delayed)) = (channel(), channel());
     [&client, &server].into_iter().for_each(|end| end.set_nodelay(true).unwrap());
     let (mut to_client, mut to_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
     std::thread::spawn(move || {
         while let Some(request) = frame(&client) {
-            let _ = sent.send(i16::from_be_bytes([request[4], request[5]]));
+            let key = i16::from_be_bytes([request[4], request[5]]);
+            std::thread::sleep(pause * u32::from(key == PRODUCE));
+            let _ = sent.send(key);
             let _ = to_server.write_all(&request);
         }
         let _ = to_server.shutdown(Shutdown::Both);
@@ -280,6 +292,23 @@ fn the_summary_excludes_the_drain_and_failed_records_never_pass() {
     let row = text.lines().find(|line| line.starts_with("  acknowledged")).expect(&text);
     assert!(words(row)[2].parse::<f64>().unwrap() <= 10.0, "{text}");
     assert!(code == Some(4) && json["failed_records"].as_u64() > Some(500), "{text}");
+}
+
+#[test]
+fn consumers_that_fall_behind_are_on_the_first_screen() {
+    let _machine = MACHINE.read();
+    let line = "--rate 400 --consumer-delay 5ms --duration 2s --warmup 0s --partitions 1";
+    let (_, text, _) = Broker::start("").run(line);
+    assert!(text.contains("The consumers fell behind"), "{text}");
+}
+
+#[test]
+fn records_that_are_still_on_their_way_with_acks_0_are_not_lost() {
+    let _machine = MACHINE.read();
+    let broker = Broker::behind((Duration::from_millis(20), Duration::ZERO), |_, _| {});
+    let (_, text, json) = broker.run("--rate 100 --acks 0 --producers 1 --duration 1s --warmup 0s");
+    assert_eq!(json["verification"]["lost"], 0, "{text}");
+    assert_eq!(json["throughput"]["consumed_records"], 100, "{text}");
 }
 
 #[test]

@@ -324,3 +324,17 @@ fn a_dry_run_describes_all_runs() {
         assert!(plan.stdout.contains(text), "{text}: {}{}", plan.stdout, plan.stderr);
     }
 }
+
+#[test]
+fn the_cheapest_disks_hold_one_segment_per_replica_beyond_the_retention() {
+    for size in [1e9, 1e7] {
+        let plan = Plan::of_earlier(&format!("--retention 10m --segment-size {size}"));
+        let [brokers, disk_gb, partitions] = ["brokers", "disk_gb", "partitions"]
+            .map(|field| plan.number(&format!("/cheapest/{field}")));
+        let retained_gb = 600.0 * 69_046.0 * 1024.0 / 1e9;
+        let needed_gb = 3.0 * (retained_gb + partitions * size / 1e9) / 0.8;
+        let ratio = (brokers - 1.0) * disk_gb / needed_gb;
+        assert!((1.0..1.1).contains(&ratio), "{ratio}: {}", plan.stdout);
+    }
+    assert!(Plan::of_earlier("--retention 10m --node-disk 40G").warns("--segment-size"));
+}

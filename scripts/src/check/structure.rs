@@ -15,7 +15,7 @@ pub(crate) const FUNCTION_LINES_MAX: usize = 70;
 const ASSERTED: &[&str] = &["engine/storage", "engine/partition"];
 /// By how many lines all longer ones of a crate together may exceed that.
 const LONG_FUNCTIONS: &[(&str, usize)] =
-    &[("engine/runtime", 0), ("loadgen", 97), ("benches", 18), ("scripts", 2)];
+    &[("engine/runtime", 0), ("loadgen", 91), ("benches", 18), ("scripts", 2)];
 
 /// The top-level modules of a crate, lowest first. Each may import only those before it. A
 /// listed submodule is a layer of its own.

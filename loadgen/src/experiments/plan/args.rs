@@ -29,7 +29,8 @@ pub(crate) struct PlanArgs {
     /// --groups]
     #[arg(long, value_name = "N", value_parser = not_negative, help_heading = "Target")]
     pub(super) read_fanout: Option<f64>,
-    /// Number of consumers in the largest group. Each needs a partition [default: --consumers, or 1]
+    /// Number of consumers in the largest group. Each needs a partition [default: --consumers, or
+    /// as many per record as were measured, and at most one per partition]
     #[arg(long, value_name = "N", help_heading = "Target")]
     pub(super) consumer_parallelism: Option<u32>,
     /// Number of producers [default: --producers, or as many per record as were measured]
@@ -169,7 +170,7 @@ pub(super) struct TieringArgs {
     pub(super) store_outage: f64,
     /// The topics' segment.bytes. Brokers delete only whole segments from their disks
     #[arg(long, default_value = "1073741824", value_name = "BYTES", value_parser = bytes)]
-    #[arg(requires = "local_retention", help_heading = "Tiered storage")]
+    #[arg(help_heading = "Target")]
     pub(super) segment_size: f64,
     /// Largest size of an uploaded object (weir.remote.object.bytes)
     #[arg(long, default_value = "67108864", value_name = "BYTES", value_parser = bytes)]
@@ -203,7 +204,7 @@ pub(super) struct TieringArgs {
 }
 
 impl TieringArgs {
-    /// The inputs as flags. There are none without `--local-retention`.
+    /// The inputs as flags. Without `--local-retention`, only the segment size applies.
     fn flags(&self) -> Vec<String> {
         let inputs = [
             ("local-retention", self.local_retention, "s"),
@@ -217,7 +218,9 @@ impl TieringArgs {
             ("price-million-puts", self.price_million_puts, ""),
             ("price-million-gets", self.price_million_gets, ""),
         ];
-        let inputs = inputs.into_iter().filter(|_| self.local_retention.is_some());
+        let inputs = inputs
+            .into_iter()
+            .filter(|(name, ..)| *name == "segment-size" || self.local_retention.is_some());
         inputs
             .filter_map(|(name, value, unit)| Some(format!("--{name}={}{unit}", value?)))
             .collect()

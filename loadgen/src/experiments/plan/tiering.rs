@@ -26,6 +26,20 @@ pub(super) struct Design {
     pub(super) per_month_min: f64,
 }
 
+/// The records beyond the retention that stay on disk, because brokers delete only whole segments.
+/// With tiered storage the sizing includes them, unless the retention has capped it.
+fn expired_gb(planner: &Planner<'_>, sizing: &Sizing, partitions: f64) -> f64 {
+    /// The default of `segment.ms`.
+    const SEGMENT_S_MAX: f64 = 7.0 * 86_400.0;
+    let (args, mb_per_s) = (planner.args, planner.load(sizing.rates.mean).mb_per_s());
+    let segment_s = (args.tiering.segment_size * partitions / mb_per_s / 1e6).min(SEGMENT_S_MAX);
+    let kept_s = planner.tier.map_or(args.retention, |tier| {
+        (tier.local_retention_s + args.tiering.store_outage).min(args.retention)
+    });
+    let beyond_s = (kept_s + segment_s - args.retention).max(0.0);
+    beyond_s * mb_per_s * args.replicas / 1e3
+}
+
 impl Design {
     pub(super) fn of(planner: &Planner<'_>) -> Self {
         let (args, sizing) = (planner.args, planner.size(CONFIDENCE));
@@ -36,8 +50,9 @@ impl Design {
             costs.extend(store_costs(planner, &sizing, tier, store_gb));
         }
         let working = sizing.brokers - f64::from(args.failures);
-        let disk_gb_min = (sizing.amount(DISK_SPACE) / args.disk_fill / working).ceil();
-        let unused = (1.0 - disk_gb_min * 1e9 / args.node_disk).max(0.0);
+        let data_gb = sizing.amount(DISK_SPACE) + expired_gb(planner, &sizing, partitions);
+        let disk_gb_min = (data_gb / args.disk_fill / working).ceil();
+        let unused = 1.0 - disk_gb_min * 1e9 / args.node_disk;
         let disks = costs.iter().find(|cost| cost.item == "disks");
         let per_month_min = total(&costs) - disks.map_or(0.0, |cost| cost.per_month * unused);
         Self { sizing, partitions, costs, store_gb, disk_gb_min, per_month_min }

@@ -3,6 +3,7 @@
 use crate::experiments::plan::format::{figure, quantity};
 use crate::experiments::plan::measured::Fleet;
 use crate::experiments::plan::sizing::{DISK_THROUGHPUT, DISK_WRITES, Planner, Sizing};
+use crate::experiments::plan::tiering::Design;
 use crate::numbers::thousands;
 
 /// The MB/s for each core that general-purpose cloud instances sustain.
@@ -10,7 +11,8 @@ const SUSTAINED_NETWORK: f64 = 49.0;
 const SUSTAINED_DISK: f64 = 40.0;
 
 pub(super) fn warnings(planner: &Planner<'_>, sizing: &Sizing) -> Vec<String> {
-    let all = [availability(planner), shape(planner, sizing), own_limit(planner)];
+    let all =
+        [availability(planner), shape(planner, sizing), own_limit(planner), segments(planner)];
     all.into_iter().flatten().chain(bandwidth(planner, sizing)).collect()
 }
 
@@ -18,6 +20,18 @@ pub(super) fn fleet_text(fleet: Fleet) -> String {
     let [partitions, producers] = [(fleet.partitions, "partition"), (fleet.producers, "producer")]
         .map(|(count, noun)| quantity(count, noun));
     format!("{partitions}, {producers} and {} per group", quantity(fleet.consumers, "consumer"))
+}
+
+/// The disk space row counts the retained records, and brokers delete only whole segments.
+fn segments(planner: &Planner<'_>) -> Option<String> {
+    let (args, needed_gb) = (planner.args, Design::of(planner).disk_gb_min);
+    (needed_gb * 1e9 > args.node_disk).then(|| {
+        format!(
+            "Each replica keeps up to one segment beyond the retention, so a broker needs {} GB of \
+             disk. Use larger disks, or lower segment.bytes and --segment-size.",
+            figure(needed_gb)
+        )
+    })
 }
 
 /// Spare brokers replace capacity, but not the replicas that were on the failed ones.

@@ -43,7 +43,10 @@ fn inputs(planner: &Planner<'_>) -> Section {
         ("record size", format!("{} B", figure(planner.record_bytes()))),
         ("read fan-out", figure(planner.load(0.0).fanout)),
         ("producers", args.target_producers.map_or("as measured".to_owned(), |n| n.to_string())),
-        ("consumers per group", args.consumer_parallelism.unwrap_or(1).to_string()),
+        (
+            "consumers per group",
+            args.consumer_parallelism.map_or("as measured".to_owned(), |n| n.to_string()),
+        ),
         ("retention", duration(args.retention)),
         ("replication factor", figure(args.replicas)),
         ("zones", format!("{}{fetching}", args.zones)),
