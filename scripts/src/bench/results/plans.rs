@@ -15,29 +15,33 @@ const LOAD: &str = "--partitions 12 --producers 2 --consumers 2 --linger-ms 10 -
 const RATES: &str = "--rate 20k --duration 4s --warmup 1s";
 const TRIAL_RATES: &str = "--rate 1k --max-rate 4k --duration 1s --warmup 500ms";
 
-/// The name of each workload, and its inputs.
+/// The name of each workload, and its inputs. The bandwidths are those that cloud instances sustain.
 const WORKLOADS: [(&str, &str); 3] = [
     (
         "small",
         "--target-rate 4MB..5MB..8MB --retention 3d --read-fanout 2 --consumer-parallelism 6 \
-         --node-cores 2 --node-memory 8G --node-disk 4T --node-disk-rate 250M --node-network 125M",
+         --node-cores 2 --node-memory 8G --node-disk 4T --node-disk-rate 80M --node-network 90M \
+         --node-disk-iops 3600 --target-producers 2",
     ),
     (
         "medium",
         "--target-rate 40MB..50MB..80MB --retention 24h --read-fanout 3 --consumer-parallelism 48 \
-         --node-cores 8 --node-memory 32G --node-disk 4T --node-disk-rate 500M --node-network 1250M",
+         --node-cores 8 --node-memory 32G --node-disk 4T --node-disk-rate 300M --node-network 390M \
+         --node-disk-iops 12k --target-producers 20",
     ),
     (
         "large",
         "--target-rate 400MB..500MB..800MB --retention 12h --read-fanout 3 \
          --consumer-parallelism 200 --node-cores 16 --node-memory 64G --node-disk 8T \
-         --node-disk-rate 1000M --node-network 3125M",
+         --node-disk-rate 600M --node-network 780M --node-disk-iops 16k --target-producers 200",
     ),
 ];
 
 pub(crate) fn run(store: &Store, scenario: &str, software: Software) -> Done {
     let measured = format!("target/{scenario}");
-    let flags = format!("plan {LOAD} {}", if store.is_trial { TRIAL_RATES } else { RATES });
+    // The measurement includes the shape that the medium workload needs.
+    let (rates, medium) = (if store.is_trial { TRIAL_RATES } else { RATES }, WORKLOADS[1].1);
+    let flags = format!("plan {LOAD} {rates} {medium}");
     measure(store, software, &flags, &measured)?;
     let mut table = "| Plan | Workload | Brokers | Partitions | Limit | Cost per month | Model |\n\
                      |---|---|---|---|---|---|---|"
