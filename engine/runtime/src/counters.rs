@@ -19,6 +19,10 @@ pub struct Counters {
     pub syncs: u64,
     /// Writes whose pieces the kernel took only in part.
     pub short_writes: u64,
+    /// Bytes that reads of files have asked to copy into memory.
+    pub read_bytes: u64,
+    /// Bytes that sockets have taken from the page cache without a copy.
+    pub spliced_bytes: u64,
 }
 
 /// The counters of one event loop. Only its thread writes them; any thread may read them.
@@ -30,6 +34,8 @@ pub(crate) struct IoCounters {
     written_bytes: Counter,
     syncs: Counter,
     pub(crate) short_writes: Counter,
+    read_bytes: Counter,
+    pub(crate) spliced_bytes: Counter,
     /// The counters of the next event loop that this process created.
     next: OnceLock<Arc<Self>>,
 }
@@ -69,6 +75,8 @@ impl IoCounters {
             written_bytes: self.written_bytes.get(),
             syncs: self.syncs.get(),
             short_writes: self.short_writes.get(),
+            read_bytes: self.read_bytes.get(),
+            spliced_bytes: self.spliced_bytes.get(),
         }
     }
 
@@ -79,6 +87,9 @@ impl IoCounters {
                 self.writes.add(1);
                 self.written_bytes.add(pieces.iter().map(|piece| piece.len() as u64).sum());
                 self.syncs.add(u64::from(*dsync));
+            }
+            Op::Read { into, len_max, .. } => {
+                self.read_bytes.add(into.remaining().min(*len_max) as u64);
             }
             Op::Sync { .. } => self.syncs.add(1),
             _ => {}
@@ -100,6 +111,8 @@ pub fn process_io_counters() -> Counters {
         sum.written_bytes += one.written_bytes;
         sum.syncs += one.syncs;
         sum.short_writes += one.short_writes;
+        sum.read_bytes += one.read_bytes;
+        sum.spliced_bytes += one.spliced_bytes;
     }
     sum
 }

@@ -1,6 +1,7 @@
 //! An open file descriptor that its owner shares with the operations in flight on it.
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
@@ -31,5 +32,19 @@ impl Descriptor {
 
     pub(crate) fn raw(&self) -> RawFd {
         self.fd.as_raw_fd()
+    }
+}
+
+/// An empty pipe, or one with the pages of one send.
+pub(crate) struct Pipe {
+    pub(crate) output: OwnedFd,
+    pub(crate) input: OwnedFd,
+    /// The thread counts its pipes by the references to this.
+    pub(crate) _counted: Rc<()>,
+}
+
+impl Pipe {
+    pub(crate) fn input(&self) -> RawFd {
+        self.input.as_raw_fd()
     }
 }

@@ -301,6 +301,10 @@ impl File {
         Ok(stat.st_size as u64)
     }
 
+    pub(crate) fn descriptor(&self) -> Option<&Arc<Descriptor>> {
+        self.descriptor.as_ref()
+    }
+
     pub(crate) fn raw_fd(&self) -> RawFd {
         self.fd
     }

@@ -9,6 +9,7 @@ use std::os::fd::{AsRawFd, RawFd};
 pub(crate) enum FileCall {
     Read { fd: RawFd, into: *mut u8, len: usize, position: i64 },
     Write { fd: RawFd, pieces: *const libc::iovec, count: i32, position: i64, dsync: bool },
+    Splice { fd: RawFd, pipe: RawFd, len: usize, position: i64 },
     Sync { fd: RawFd, data_only: bool },
     Allocate { fd: RawFd, position: i64, bytes: i64 },
     Truncate { fd: RawFd, bytes: i64 },
@@ -37,6 +38,9 @@ impl FileCall {
                 let (pieces, count) = (slot.iovecs.as_ptr(), slot.iovecs.len() as i32);
                 Self::Write { fd: *fd, pieces, count, position: *position as i64, dsync: *dsync }
             }
+            Op::Splice { fd, into, position, len } => {
+                Self::Splice { fd: *fd, pipe: into.input(), len: *len, position: *position as i64 }
+            }
             Op::Sync { fd, data_only } => Self::Sync { fd: *fd, data_only: *data_only },
             Op::Allocate { fd, position, bytes } => {
                 Self::Allocate { fd: *fd, position: *position as i64, bytes: *bytes as i64 }
@@ -54,7 +58,8 @@ impl FileCall {
             | Op::Connect { .. }
             | Op::Receive { .. }
             | Op::Send { .. }
-            | Op::Readable { .. } => return None,
+            | Op::Readable { .. }
+            | Op::Writable { .. } => return None,
         })
     }
 
@@ -74,6 +79,10 @@ impl FileCall {
                 }
                 Self::Write { fd, pieces, count, position, dsync: true } => {
                     libc::pwritev2(fd, pieces, count, position, libc::RWF_DSYNC)
+                }
+                Self::Splice { fd, pipe, len, mut position } => {
+                    let (none, flags) = (std::ptr::null_mut(), libc::SPLICE_F_NONBLOCK);
+                    libc::splice(fd, &raw mut position, pipe, none, len, flags)
                 }
                 Self::Sync { fd, data_only: true } => libc::fdatasync(fd) as isize,
                 Self::Sync { fd, data_only: false } => libc::fsync(fd) as isize,

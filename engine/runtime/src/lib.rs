@@ -4,7 +4,7 @@
 //! In: submissions. Out: completions, wake-ups, time, random numbers. Never: Kafka concepts.
 //!
 //! A future, file or socket never leaves its thread. Only the immutable `buffer::SharedBytes` and
-//! `mailbox` messages cross threads.
+//! `page_cache::FileRange`, and `mailbox` messages, cross threads.
 
 pub mod allocations;
 pub mod answers;
@@ -32,6 +32,8 @@ mod nanos;
 pub mod notify;
 mod op;
 mod open_options;
+pub mod page_cache;
+mod pipe;
 pub mod process;
 pub mod random;
 mod reactor;

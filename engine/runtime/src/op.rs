@@ -5,7 +5,7 @@
 #![allow(unsafe_code)]
 
 use crate::buffer::{ChunkWriter, DiskRange, SharedBytes};
-use crate::descriptor::Descriptor;
+use crate::descriptor::{Descriptor, Pipe};
 use std::ffi::CString;
 use std::io;
 use std::net::SocketAddr;
@@ -29,6 +29,13 @@ pub(crate) enum Op {
         pieces: Vec<DiskRange>,
         position: u64,
         dsync: bool,
+    },
+    /// Puts references to the pages of up to `len` bytes at `position` into an empty pipe.
+    Splice {
+        fd: RawFd,
+        into: Pipe,
+        position: u64,
+        len: usize,
     },
     Sync {
         fd: RawFd,
@@ -77,6 +84,10 @@ pub(crate) enum Op {
     Readable {
         fd: RawFd,
     },
+    /// Waits until a socket takes more bytes, or has failed.
+    Writable {
+        fd: RawFd,
+    },
 }
 
 impl Op {
@@ -89,6 +100,7 @@ impl Op {
                 | Self::Receive { .. }
                 | Self::Send { .. }
                 | Self::Readable { .. }
+                | Self::Writable { .. }
         )
     }
 }

@@ -8,6 +8,7 @@ use crate::counters::{Counters, IoCounters};
 use crate::epoll::Epoll;
 use crate::io_backend::{self, IoBackend, RuntimeError};
 use crate::nanos::{Deadline, Nanos};
+use crate::pipe::Pipes;
 use crate::ring::Ring;
 use crate::simulated::{Body, SimulatedBackend, Stopped};
 use crate::thread_core::{Backend, Core, MAIN, MeshEnd, TaskWaker, replace_core, with_core};
@@ -85,6 +86,10 @@ impl Runtime {
     /// # Errors
     /// When the back end cannot be set up; the error's text names the remedy.
     pub fn new(io: Io) -> Result<Self, RuntimeError> {
+        if !matches!(io, Io::Simulated(_)) {
+            // The probe forks, which is cheap only before the process has filled its caches.
+            crate::uring_denial::filter_kills_mincore();
+        }
         let backend = match io {
             Io::Host => {
                 return match Self::new(io_backend::selected().into()) {
@@ -115,6 +120,7 @@ impl Runtime {
             backend: RefCell::new(backend),
             mesh: RefCell::new(None),
             resolved_names: RefCell::default(),
+            pipes: Pipes::default(),
         };
         Self { core: Rc::new(core) }
     }

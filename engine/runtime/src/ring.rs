@@ -232,6 +232,11 @@ fn entry_of(slot: &mut Slot) -> squeue::Entry {
                 .rw_flags(if *dsync { libc::RWF_DSYNC } else { 0 })
                 .build()
         }
+        Op::Splice { fd, into, position, len } => {
+            let (file, pipe) = (types::Fd(*fd), types::Fd(into.input()));
+            let splice = opcode::Splice::new(file, *position as i64, pipe, -1, *len as u32);
+            splice.flags(libc::SPLICE_F_NONBLOCK).build()
+        }
         Op::Sync { fd, data_only } => {
             let flags =
                 if *data_only { types::FsyncFlags::DATASYNC } else { types::FsyncFlags::empty() };
@@ -284,6 +289,7 @@ fn entry_of(slot: &mut Slot) -> squeue::Entry {
                 .build()
         }
         Op::Readable { fd } => opcode::PollAdd::new(types::Fd(*fd), libc::POLLIN as u32).build(),
+        Op::Writable { fd } => opcode::PollAdd::new(types::Fd(*fd), libc::POLLOUT as u32).build(),
     }
 }
 

@@ -4,6 +4,7 @@ use crate::counters::IoCounters;
 use crate::descriptor::Descriptor;
 use crate::epoll::Epoll;
 use crate::op::{Op, Slots};
+use crate::pipe::Pipes;
 use crate::ring::Ring;
 use crate::simulated::SimulatedBackend;
 use crate::thread;
@@ -57,6 +58,7 @@ pub(crate) struct Core {
     pub(crate) mesh: RefCell<Option<Rc<dyn MeshEnd>>>,
     /// The last successful result of `names::resolve` for each `HOST:PORT`.
     pub(crate) resolved_names: RefCell<BTreeMap<String, Vec<SocketAddr>>>,
+    pub(crate) pipes: Pipes,
 }
 
 pub(crate) struct Task {

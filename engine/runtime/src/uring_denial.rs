@@ -86,25 +86,44 @@ fn has_seccomp_filter() -> bool {
 /// process tries the three system calls, once.
 pub(crate) fn filter_breaks_rings() -> bool {
     static BREAKS: OnceLock<bool> = OnceLock::new();
-    has_seccomp_filter() && *BREAKS.get_or_init(probe_in_child)
+    has_seccomp_filter() && *BREAKS.get_or_init(|| fails_in_child(ring_cannot_be_entered))
 }
 
-fn probe_in_child() -> bool {
+/// Whether a seccomp filter would kill this process for calling mincore(2), which is not in systemd's
+/// `@system-service`.
+pub(crate) fn filter_kills_mincore() -> bool {
+    static KILLS: OnceLock<bool> = OnceLock::new();
+    let call = || {
+        // SAFETY: the range is empty, so nothing is written.
+        unsafe { libc::mincore(std::ptr::null_mut(), 0, std::ptr::null_mut()) };
+        false
+    };
+    has_seccomp_filter() && *KILLS.get_or_init(|| fails_in_child(call))
+}
+
+fn ring_cannot_be_entered() -> bool {
+    // The size of `struct io_uring_params`.
+    let mut params = [0u64; 15];
+    // SAFETY: `params` is zeroed and large enough; the other calls take no memory.
+    unsafe {
+        let ring = libc::syscall(libc::SYS_io_uring_setup, 1, params.as_mut_ptr());
+        if ring < 0 {
+            return false;
+        }
+        libc::syscall(libc::SYS_io_uring_register, ring, 1, 0usize, 0);
+        libc::syscall(libc::SYS_io_uring_enter, ring, 0, 0, 0, 0usize, 0usize) < 0
+    }
+}
+
+/// Whether a child process is killed in `fails`, or gets true. It may make only raw system calls.
+fn fails_in_child(fails: fn() -> bool) -> bool {
     // SAFETY: the child makes only raw system calls on its own stack, and then exits.
     let child = unsafe { libc::fork() };
     if child == 0 {
-        // The size of `struct io_uring_params`.
-        let mut params = [0u64; 15];
-        // SAFETY: `params` is zeroed and large enough; the other calls take no memory.
+        // SAFETY: both calls take only numbers.
         unsafe {
             libc::prctl(libc::PR_SET_DUMPABLE, 0);
-            let ring = libc::syscall(libc::SYS_io_uring_setup, 1, params.as_mut_ptr());
-            if ring < 0 {
-                libc::_exit(0);
-            }
-            libc::syscall(libc::SYS_io_uring_register, ring, 1, 0usize, 0);
-            let entered = libc::syscall(libc::SYS_io_uring_enter, ring, 0, 0, 0, 0usize, 0usize);
-            libc::_exit(i32::from(entered < 0));
+            libc::_exit(i32::from(fails()));
         }
     }
     let mut status = 0;

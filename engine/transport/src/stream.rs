@@ -2,6 +2,7 @@
 
 use crate::trust::rejection::to_io_error;
 use runtime::buffer::SharedBytes;
+use runtime::page_cache::FileRange;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Socket, was_interrupted};
 use rustls::Connection as Session;
@@ -138,6 +139,30 @@ impl Stream {
         }
         pieces.clear();
         self.flush(tls).await
+    }
+
+    /// As `send`, with each range of a file before the piece with its index. Both vectors come back
+    /// empty.
+    ///
+    /// # Errors
+    /// As `Socket::send_file`.
+    pub async fn send_with_files(
+        &self,
+        pieces: &mut Vec<SharedBytes>,
+        files: &mut Vec<(usize, FileRange)>,
+    ) -> io::Result<()> {
+        let (mut rest, mut taken, mut next) = (pieces.drain(..), 0, Vec::new());
+        for (at, range) in files.drain(..) {
+            next.extend(rest.by_ref().take(at - taken));
+            taken = at;
+            self.send(&mut next).await?;
+            match self.tls {
+                None => self.socket.send_file(&range).await?,
+                Some(_) => next.push(range.read().await?),
+            }
+        }
+        next.extend(rest);
+        self.send(&mut next).await
     }
 
     /// Receives into the buffer, which must have room; 0 means that the other end closed.

@@ -49,17 +49,20 @@ pub(super) fn attempt(slot: &mut Slot) -> Attempt {
                 errno => return Attempt::Done(-errno),
             }
         }
-        Op::Readable { fd } => {
-            let mut asked = libc::pollfd { fd: *fd, events: libc::POLLIN, revents: 0 };
-            // SAFETY: one valid entry; the call does not wait.
-            match retrying(|| unsafe { libc::poll(&raw mut asked, 1, 0) } as isize) {
-                0 => -libc::EAGAIN,
-                result => result,
-            }
-        }
+        Op::Readable { fd } => poll(*fd, libc::POLLIN),
+        Op::Writable { fd } => poll(*fd, libc::POLLOUT),
         _ => unreachable!("file operations go to the workers"),
     };
     if result == -libc::EAGAIN { Attempt::Blocked } else { Attempt::Done(result) }
+}
+
+fn poll(fd: RawFd, events: libc::c_short) -> i32 {
+    let mut asked = libc::pollfd { fd, events, revents: 0 };
+    // SAFETY: one valid entry; the call does not wait.
+    match retrying(|| unsafe { libc::poll(&raw mut asked, 1, 0) } as isize) {
+        0 => -libc::EAGAIN,
+        result => result,
+    }
 }
 
 /// Continues a send. As with `MSG_WAITALL` on io_uring, it stays in flight until the kernel has

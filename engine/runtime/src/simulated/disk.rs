@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -122,6 +122,11 @@ pub(super) struct DiskState {
     /// cut may take them back: each with all that is in it, for it is one entry that changes.
     pub(super) renamed: Vec<(PathBuf, PathBuf)>,
     pub(super) open: Vec<(usize, Rc<Path>)>,
+    /// The descriptors whose reads fill the page cache.
+    pub(super) buffered: BTreeSet<i32>,
+    /// One look at the page cache in so many evicts a page; 0: none.
+    pub(super) evictions: u64,
+    pub(super) spliced_bytes: u64,
     pub(super) next_write: u64,
     /// Writes under way: node and number.
     pub(super) in_flight: BTreeSet<(usize, u64)>,
@@ -210,9 +215,27 @@ pub(super) struct Node {
     pub(super) completed: BTreeSet<u64>,
     pub(super) durable_len: u64,
     pub(super) len: u64,
+    /// The pages in the page cache. A change evicts its pages, so they equal the file's bytes.
+    resident: BTreeSet<u64>,
+}
+
+fn pages_of(bytes: &Range<u64>) -> Range<u64> {
+    bytes.start / BLOCK_BYTES..bytes.end.div_ceil(BLOCK_BYTES)
 }
 
 impl Node {
+    pub(super) fn load(&mut self, bytes: Range<u64>) {
+        self.resident.extend(pages_of(&bytes));
+    }
+
+    pub(super) fn evict(&mut self, bytes: Range<u64>) {
+        self.resident.extract_if(pages_of(&bytes), |_| true).for_each(drop);
+    }
+
+    pub(super) fn is_resident(&self, bytes: &Range<u64>) -> bool {
+        pages_of(bytes).all(|page| self.resident.contains(&page))
+    }
+
     fn sector(&self, index: u64) -> &[u8] {
         let latest = self.pending.get(&index).and_then(|versions| versions.last());
         latest.map_or_else(|| self.durable.get(index), |(_, sector)| sector.bytes())
@@ -226,6 +249,7 @@ impl Node {
 
     pub(super) fn write(&mut self, number: u64, position: u64, bytes: &[u8], durable: bool) {
         let end = position + bytes.len() as u64;
+        self.evict(position..end);
         let first = position / SECTOR_BYTES as u64;
         for index in first..end.div_ceil(SECTOR_BYTES as u64) {
             let start = index * SECTOR_BYTES as u64;
@@ -292,6 +316,7 @@ impl Node {
 
     pub(super) fn set_len(&mut self, number: u64, len: u64) {
         if len < self.len {
+            self.evict(len..self.len);
             // Most of what is cut off was allocated ahead, and never written.
             let written = self.pending.last_key_value().map_or(0, |(index, _)| index + 1);
             let end = written.max(self.durable.0.len() as u64) * SECTOR_BYTES as u64;
@@ -316,6 +341,7 @@ impl Node {
             }
         }
         self.completed.clear();
+        self.resident.clear();
         if random.one_in(2) {
             self.durable_len = self.len;
         }
@@ -555,6 +581,17 @@ impl Disk {
         let mut state = self.state.borrow_mut();
         state.lying_reads = one_in;
         state.lies
+    }
+
+    /// From now on one look at the page cache in `one_in` evicts a page first; 0 stops it.
+    pub fn set_evictions(&self, one_in: u64) {
+        self.state.borrow_mut().evictions = one_in;
+    }
+
+    /// The bytes that were sent from the page cache so far.
+    #[must_use]
+    pub fn spliced_bytes(&self) -> u64 {
+        self.state.borrow().spliced_bytes
     }
 
     /// A number over every operation so far: equal for equal histories.

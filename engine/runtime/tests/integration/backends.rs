@@ -3,6 +3,7 @@
 
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::file::{File, OpenOptions};
+use runtime::page_cache::{CachedFile, Check, FileRange};
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket, was_interrupted};
 use runtime::{Io, Runtime, both, clock, fs, io_counters, timer};
@@ -149,4 +150,70 @@ fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move
     assert!(waits < 10, "the first event loop was woken {waits} times");
     writer.join().unwrap();
     assert_eq!(run(&second, receive(&socket)).unwrap(), [b'y'; 100]);
+}
+
+/// A file of 24 MB in the page cache, its bytes, and a range of nearly all of them.
+async fn verified_file(dir: &fs::TemporaryDir) -> (CachedFile, Vec<u8>, FileRange) {
+    let bytes: Vec<u8> = (0..24_000_000u32).map(|n| (n % 251) as u8).collect();
+    std::fs::write(dir.path().join("file"), &bytes).unwrap();
+    let file = CachedFile::open(&dir.path().join("file")).unwrap();
+    let (positions, expected) = (100..23_999_000, bytes[100..23_999_000].to_vec());
+    let copy = expected.clone();
+    let check: Check = std::sync::Arc::new(move |read| read == copy);
+    assert!(file.lend(positions.clone(), &check).is_none(), "it was not verified yet");
+    file.mark_verified(positions.clone());
+    let range = file.lend(positions, &check).unwrap();
+    (file, expected, range)
+}
+
+/// Sends a range to a peer that starts to read after `meanwhile`. Returns what the peer got.
+async fn send_late(range: &FileRange, meanwhile: impl FnOnce()) -> (std::io::Result<()>, Vec<u8>) {
+    let (socket, mut peer) = pair().await;
+    let read_late = async {
+        while socket.send_under_way().is_none() {
+            timer::sleep(Duration::from_millis(5)).await;
+        }
+        meanwhile();
+        std::thread::spawn(move || {
+            let mut received = Vec::new();
+            peer.read_to_end(&mut received).map(|_| received)
+        })
+    };
+    let (result, reader) = both(socket.send_file(range), read_late).await;
+    drop(socket);
+    (result, reader.join().unwrap().unwrap())
+}
+
+#[test]
+fn a_verified_range_is_sent_without_a_copy_and_an_outdated_one_is_verified_again() {
+    on_both(async || {
+        let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
+        let (file, expected, range) = verified_file(&dir).await;
+        let (result, received) = send_late(&range, || ()).await;
+        assert!(result.is_ok() && received == expected);
+        let counters = io_counters();
+        assert_eq!((counters.spliced_bytes, counters.read_bytes), (expected.len() as u64, 0));
+        let (result, received) = send_late(&range, || drop(file)).await;
+        assert!(result.is_ok() && received == expected);
+        assert_eq!(io_counters().read_bytes, expected.len() as u64);
+    });
+}
+
+#[test]
+fn a_send_of_a_range_fails_if_the_file_is_truncated_or_the_peer_closes() {
+    on_both(async || {
+        let dir = fs::TemporaryDir::new(&std::env::temp_dir(), "weir-runtime").unwrap();
+        let (_file, expected, range) = verified_file(&dir).await;
+        let (socket, peer) = pair().await;
+        let close = async {
+            timer::sleep(Duration::from_millis(20)).await;
+            drop(peer);
+        };
+        assert!(both(socket.send_file(&range), close).await.0.is_err());
+        // The pipe of the failed send must not give its bytes to the next one.
+        let writable = std::fs::File::options().write(true).open(dir.path().join("file")).unwrap();
+        let (result, received) = send_late(&range, || writable.set_len(20_000_000).unwrap()).await;
+        assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+        assert!(expected.starts_with(&received) && received.len() < expected.len());
+    });
 }

@@ -6,6 +6,8 @@ use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 const SETUP: i64 = 425;
 const ENTER: i64 = 426;
 const REGISTER: i64 = 427;
+/// systemd's `@system-service` lacks this call, too.
+const MINCORE: i64 = if cfg!(target_arch = "x86_64") { 27 } else { 232 };
 
 /// A way in which a host denies io_uring.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +48,7 @@ impl Filter {
         let (calls, action) = match self {
             Self::Docker => (&[SETUP, ENTER, REGISTER][..], SeccompAction::Errno(1)),
             Self::Podman => (&[SETUP, ENTER, REGISTER][..], SeccompAction::Errno(38)),
-            Self::Systemd => (&[SETUP, ENTER, REGISTER][..], SeccompAction::KillProcess),
+            Self::Systemd => (&[SETUP, ENTER, REGISTER, MINCORE][..], SeccompAction::KillProcess),
             Self::EnterDenied => (&[ENTER][..], SeccompAction::Errno(1)),
         };
         let rules = calls.iter().map(|call| (*call, Vec::new())).collect();
