@@ -32,3 +32,4 @@ pub use log::refill::Refilled;
 pub use log::scrub::{Scrub, ScrubStep};
 pub use log::tail_cache::TailCache;
 pub use log::verifier::Corruption;
+pub use log::zero_copy::{FetchRead, FileRecords};

@@ -1,6 +1,7 @@
 //! One shard's part of a data directory: where its logs are, their memory, their journal, its health.
 
 use crate::StorageError;
+use crate::directory::pacer::Pacer;
 use crate::directory::reserve::Reserve;
 use crate::directory::sync_behind::SyncBehind;
 use crate::directory::tenant::Tenant;
@@ -113,6 +114,7 @@ pub struct LogDir {
     pub(crate) rot: RefCell<BTreeMap<TopicPartition, (Offset, RangeInclusive<u32>)>>,
     /// What its logs wrote without a sync.
     pub(crate) sync_behind: Rc<SyncBehind>,
+    pacer: Pacer,
     /// A log that was opened put something in place that is not durable yet.
     pub(crate) owes_sync: Cell<bool>,
     /// The last stop was none.
@@ -123,6 +125,9 @@ pub struct LogDir {
     kept_open: RefCell<VecDeque<Weak<dyn Tenant>>>,
     /// When there are so many it is looked which are gone.
     kept_open_max: Cell<usize>,
+    /// Has one reference for each range of a file that a response holds.
+    loans: Arc<()>,
+    loans_max: Cell<usize>,
 }
 
 impl LogDir {
@@ -171,11 +176,14 @@ impl LogDir {
             shared_lists: RefCell::default(),
             rot: RefCell::default(),
             sync_behind: SyncBehind::new(),
+            pacer: Pacer::default(),
             owes_sync: Cell::new(false),
             was_cut_short: Cell::new(false),
             files: Budget::new(OPEN_FILES_MAX),
             kept_open: RefCell::default(),
             kept_open_max: Cell::new(KEPT_OPEN_MAX),
+            loans: Arc::default(),
+            loans_max: Cell::new(OPEN_FILES_MAX / 4),
         })
     }
 
@@ -205,6 +213,12 @@ impl LogDir {
     #[must_use]
     pub fn journal(&self) -> Option<&Rc<Journal>> {
         self.journal.as_ref()
+    }
+
+    /// What background I/O in it goes through.
+    #[must_use]
+    pub fn pacer(&self) -> &Pacer {
+        &self.pacer
     }
 
     /// Its health.
@@ -284,7 +298,14 @@ impl LogDir {
     pub fn keep_open(&self, files: usize) {
         assert!(files > 0, "logs write through files");
         self.files.set_max(files);
+        self.loans_max.set(files / 4);
         while self.files.held() > files && self.close_oldest() {}
+    }
+
+    /// Permits a response to hold a range of a file. That keeps the file open after its log has
+    /// closed it, so consumers that do not read could otherwise use up the descriptors.
+    pub(crate) fn loan(&self) -> Option<Arc<()>> {
+        (Arc::strong_count(&self.loans) <= self.loans_max.get()).then(|| Arc::clone(&self.loans))
     }
 
     /// Closes the files of the log that has kept its files open longest, if there is one.

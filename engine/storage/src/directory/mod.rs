@@ -12,6 +12,7 @@ pub mod log_manager;
 pub(crate) mod moves;
 pub mod notes;
 pub(crate) mod open_file;
+pub mod pacer;
 pub mod preallocation;
 pub mod reserve;
 pub mod scrub_state;

@@ -6,21 +6,21 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 /// A file of a log, counted among those that are open.
-pub(crate) struct OpenFile {
-    file: File,
+pub(crate) struct OpenFile<F = File> {
+    file: F,
     _place: Held,
 }
 
-impl OpenFile {
-    pub(crate) fn new(file: File, place: Held) -> Rc<Self> {
+impl<F> OpenFile<F> {
+    pub(crate) fn new(file: F, place: Held) -> Rc<Self> {
         Rc::new(Self { file, _place: place })
     }
 }
 
-impl Deref for OpenFile {
-    type Target = File;
+impl<F> Deref for OpenFile<F> {
+    type Target = F;
 
-    fn deref(&self) -> &File {
+    fn deref(&self) -> &F {
         &self.file
     }
 }

@@ -625,7 +625,7 @@ impl Log {
                 self.take_turns(&mut scan, cleaning.plan).await;
                 rest = tail;
             }
-            out.write(false).await?;
+            self.home().pacer().paced(out.write(false)).await?;
         }
         Ok(())
     }
@@ -672,10 +672,12 @@ impl Log {
             return Ok(None);
         }
         loop {
-            let reading = Reading::begin(self).await;
-            let index = self.index_of(scan.source).ok_or(Stop::GivenUp)?;
-            let bytes = self.read_window(index, scan.position, scan.window.min(left)).await?;
-            drop(reading);
+            let read = async {
+                let _reading = Reading::begin(self).await;
+                let index = self.index_of(scan.source).ok_or(Stop::GivenUp)?;
+                Ok::<_, Stop>(self.read_window(index, scan.position, scan.window.min(left)).await?)
+            };
+            let bytes = self.home().pacer().paced(read).await?;
             let first = RecordBatch::total_bytes(&bytes).unwrap_or(0);
             if (1..=bytes.len()).contains(&first) {
                 if RecordBatch::split_first(&bytes).is_err() {

@@ -53,6 +53,8 @@ impl Log {
     /// One that passes, as `Full`: everything that was not safe yet was dropped and the log goes on from
     /// there. Any other: the log, or all of its directory, is offline from now on.
     pub async fn flush(&self, durable: bool) -> Result<Flushed, StorageError> {
+        let home = self.home();
+        let _flushing = durable.then(|| home.pacer().flushing());
         self.begin_flush().await;
         let mut result = self.flush_group(durable).await;
         if result.as_ref().is_err_and(StorageError::is_full) {
@@ -186,7 +188,7 @@ impl Log {
     /// Makes durable what must be before records of a segment are known to be: where each epoch began, and
     /// the names of new files. A start reads everything else again, and finds both there: so nothing that is
     /// only written, or only journaled, waits for it, as the first records of 10,000 partitions otherwise do.
-    async fn store_names(&self) -> Result<(), StorageError> {
+    pub(super) async fn store_names(&self) -> Result<(), StorageError> {
         let stored = {
             let state = self.state.borrow();
             state.epochs_stored && state.names_synced
@@ -358,7 +360,7 @@ impl Log {
         Ok(())
     }
 
-    fn on_synced(&self, reached: Reached) {
+    pub(super) fn on_synced(&self, reached: Reached) {
         let mut state = self.state.borrow_mut();
         assert!(state.synced.offset <= reached.offset, "syncing goes forward");
         assert!(reached.offset <= state.written.offset, "what is synced is written");
@@ -411,27 +413,25 @@ impl Log {
         }
         runtime::spawn(async move {
             self.begin_flush().await;
-            let (from, to) = {
-                let state = self.state.borrow();
-                (state.written, state.safe())
-            };
-            let result = async {
-                if from.offset < to.offset && !self.is_offline() {
-                    assert_eq!(from.segment, to.segment, "safe elsewhere beside what is written");
-                    assert!(from.position < to.position, "records take bytes");
-                    let file = self.file_for_writing(from.segment).await?;
-                    self.make_room(from.segment, &file, to.position).await?;
-                    let (from_at, offset) = (from.position, to.offset);
-                    self.write_range(from.segment, &file, from_at, to.position, offset, false)
-                        .await?;
-                }
-                Ok(())
-            };
-            let result = result.await;
+            let safe = self.state.borrow().safe();
+            let result = if self.is_offline() { Ok(()) } else { self.write_up_to(safe).await };
             // A failure is told by the directory's health, or by the log's next flush.
             let _ = self.end_flush(result);
             self.writes_behind.set(false);
         });
+    }
+
+    /// Writes bytes that are safe elsewhere to their segment, without an fsync.
+    pub(super) async fn write_up_to(&self, to: Reached) -> Result<(), StorageError> {
+        let from = self.state.borrow().written;
+        if from.offset >= to.offset {
+            return Ok(());
+        }
+        assert_eq!(from.segment, to.segment, "safe elsewhere beside what is written");
+        assert!(from.position < to.position, "records take bytes");
+        let file = self.file_for_writing(from.segment).await?;
+        self.make_room(from.segment, &file, to.position).await?;
+        self.write_range(from.segment, &file, from.position, to.position, to.offset, false).await
     }
 
     /// Opens or makes the file of a segment that is about to be written.
@@ -476,7 +476,7 @@ impl Log {
     /// Closes its files, to be opened again when needed; those in use once they are not any more.
     pub(crate) fn close_files(&self) {
         if let Ok(mut state) = self.state.try_borrow_mut() {
-            state.segments.iter_mut().for_each(|segment| segment.file = None);
+            state.segments.iter_mut().for_each(LogSegment::close_files);
         }
     }
 
@@ -608,6 +608,11 @@ impl Log {
     }
 
     async fn sync_file(&self, index: usize, file: &File) -> Result<(), StorageError> {
+        self.await_background_sync().await?;
+        self.fdatasync(index, file).await
+    }
+
+    pub(super) async fn fdatasync(&self, index: usize, file: &File) -> Result<(), StorageError> {
         let synced = file.sync(true).await;
         synced.map_err(|error| {
             let path = self.state.borrow().segments[index].log_path(&self.dir());
@@ -646,6 +651,7 @@ impl Log {
             let encoded = segment.index.as_ref().map(|i| i.encode(u64::from(segment.end)));
             (segment.log_path(&self.dir()), segment.index_path(&self.dir()), segment.end, encoded)
         };
+        self.await_background_sync().await?;
         let cut = file.truncate(u64::from(end)).await;
         cut.map_err(|error| StorageError::of(&path, "truncate", &error))?;
         let synced = file.sync(false).await;

@@ -41,13 +41,14 @@ struct ClosedSegment {
     appended_ms: Option<i64>,
     index_length: Option<u32>,
     damaged_at: Option<u32>,
+    page_cache_end: u32,
     max_timestamp: Option<i64>,
 }
 
 impl ClosedSegment {
     fn take(segment: &mut LogSegment) -> Self {
         assert!(segment.slabs.is_empty(), "the slabs stay with their shard's cache");
-        segment.file = None;
+        segment.close_files();
         Self {
             base: segment.base,
             compacted: segment.compacted,
@@ -60,6 +61,7 @@ impl ClosedSegment {
             appended_ms: segment.appended_ms,
             index_length: segment.index_length,
             damaged_at: segment.damaged_at,
+            page_cache_end: segment.page_cache_end,
             max_timestamp: segment.max_timestamp,
         }
     }
@@ -71,6 +73,8 @@ impl ClosedSegment {
             compacted: self.compacted,
             end: self.end,
             file: None,
+            cached_file: None,
+            page_cache_end: self.page_cache_end,
             allocated: self.allocated,
             index: self.index,
             slabs: Default::default(),

@@ -63,6 +63,16 @@ pub struct TimestampOffset {
     pub timestamp: i64,
 }
 
+/// The state of the one background fsync that a log may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum BackgroundSync {
+    #[default]
+    Idle,
+    Running,
+    /// The log is about to go offline.
+    Failed,
+}
+
 /// One partition's log. Lives on one shard; shared there by appends, reads and the flush.
 pub struct Log {
     pub(super) id: TopicPartition,
@@ -76,6 +86,7 @@ pub struct Log {
     /// What those it shares with note of it.
     pub(super) marks: TenantMarks,
     pub(super) writes_behind: Cell<bool>,
+    pub(super) background_sync: Cell<BackgroundSync>,
     holds_slabs: Cell<bool>,
     /// Up to where it was compacted, once known.
     pub(super) cleaned_to: Cell<Option<Offset>>,
@@ -244,6 +255,7 @@ impl Log {
             idle: Notify::default(),
             marks: TenantMarks::default(),
             writes_behind: Cell::new(false),
+            background_sync: Cell::default(),
             holds_slabs: Cell::new(false),
             cleaned_to: Cell::new(None),
             stored_start: Cell::new(Offset::ZERO),
@@ -761,7 +773,8 @@ impl LogState {
         // As in Kafka: offsets within a segment, relative to its base, fit 31 bits.
         let last = self.log_end.plus(i64::from(batch.last_offset_delta()));
         let far = last.since(active.base) > i64::from(i32::MAX);
-        active.end > 0 && (old || far || end > u64::from(settings.segment_bytes))
+        let was_sent = active.end < active.page_cache_end;
+        active.end > 0 && (old || far || was_sent || end > u64::from(settings.segment_bytes))
     }
 
     /// How many bytes of new slabs an append of a batch takes.
@@ -886,7 +899,7 @@ impl Tenant for Log {
     }
 
     fn sync_segments(self: Rc<Self>) -> Pin<Box<dyn Future<Output = Result<(), StorageError>>>> {
-        Box::pin(async move { Self::sync_segments(&self).await })
+        Box::pin(async move { self.sync_in_background().await })
     }
 
     fn close_files(&self) {

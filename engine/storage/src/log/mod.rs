@@ -2,6 +2,7 @@
 //!
 //! In: batches. Out: offsets, bytes, the written and durable positions. Never: other partitions.
 
+mod background_sync;
 pub mod cache_budget;
 pub(crate) mod compact;
 mod extents;
@@ -27,3 +28,4 @@ pub(crate) mod segment_files;
 pub mod tail_cache;
 pub(crate) mod truncate;
 pub(crate) mod verifier;
+pub(crate) mod zero_copy;

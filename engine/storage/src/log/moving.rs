@@ -412,7 +412,7 @@ impl Log {
         assert!(state.flushing && state.readers == 0, "nobody is in the segments");
         assert_eq!(state.synced.offset, state.safe().offset, "the copy has all that is safe");
         for segment in &mut state.segments {
-            segment.file = None;
+            segment.close_files();
             // Labels name the directory.
             segment.untell_all();
         }

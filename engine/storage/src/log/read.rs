@@ -2,6 +2,7 @@
 
 use crate::StorageError;
 use crate::directory::log_dir::{DISK_READ_BYTES, LARGE_READ_BYTES, WINDOW_BYTES};
+use crate::directory::open_file::OpenFile;
 use crate::log::index::{SegmentIndex, header_of};
 use crate::log::log::{Log, LogState, Read, TimestampOffset, block_floor, open_file};
 use crate::log::recovery::{Walk, walk};
@@ -11,9 +12,19 @@ use model::limits::{
 use model::{Compression, LeaderEpoch, Offset, RecordBatch};
 use runtime::budget::Budget;
 use runtime::buffer::{ChunkWriter, SharedBytes};
+use runtime::page_cache::{CachedFile, page_bytes};
 use runtime::{Slice, fs};
 use std::cmp::Ordering;
+use std::io;
 use std::rc::Rc;
+
+/// How a read reaches the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Via {
+    /// The broker's own reads leave the page cache to the fetches.
+    Direct,
+    PageCache,
+}
 
 /// The nearest batch before an offset that an index knows.
 struct SearchFrom {
@@ -83,13 +94,24 @@ impl Log {
         below: Offset,
         out: &mut Vec<SharedBytes>,
     ) -> Result<usize, StorageError> {
+        self.read_via(Via::Direct, offset, bytes_max, below, out).await
+    }
+
+    pub(super) async fn read_via(
+        &self,
+        via: Via,
+        offset: Offset,
+        bytes_max: usize,
+        below: Offset,
+        out: &mut Vec<SharedBytes>,
+    ) -> Result<usize, StorageError> {
         let _reading = Reading::begin(self).await;
         // It may have been cut since whoever asks has looked.
         let below = below.min(self.state.borrow().safe().offset);
         let (mut offset, mut total) = (offset, 0);
         while offset >= self.log_start() && offset < below {
             let left = bytes_max.saturating_sub(total);
-            let read = self.read_disk_once(offset, left, below, out).await?;
+            let read = self.read_disk_once(via, offset, left, below, out).await?;
             total += read.bytes;
             // Compaction leaves empty batches: some clients do not get past an answer of such alone.
             if read.has_records || read.bytes == 0 {
@@ -102,6 +124,7 @@ impl Log {
 
     async fn read_disk_once(
         &self,
+        via: Via,
         offset: Offset,
         bytes_max: usize,
         below: Offset,
@@ -110,21 +133,20 @@ impl Log {
         let index = self.state.borrow().segment_of(offset);
         self.load_index(index).await?;
         // With the index it may be found in memory after all; else all of it is in the segment.
-        let before: usize = out.len();
-        if let Read::Bytes(_) = self.read_cached(offset, bytes_max, below, out) {
-            let bytes = out[before..].iter().map(|piece| piece.len()).sum();
+        if let Read::Bytes(bytes) = self.read_cached(offset, bytes_max, below, out) {
             return Ok(ReadOnce { bytes, has_records: true, next: below });
         }
         let SearchFrom { start, due, has_gaps, end, ends_at } = self.search_from(index, offset);
-        let damaged = |at: usize| self.damaged(index, u64::from(start) + at as u64);
-        let mut window = self.window_from(index, start, bytes_max);
+        let damaged = |at: usize| self.corrupt_in_window(index, u64::from(start) + at as u64);
+        let (mut window, size) =
+            (self.window_from(index, start, bytes_max), (end - start) as usize);
         loop {
-            let bytes = self.read_window(index, start, window.min((end - start) as usize)).await?;
+            let bytes = self.read_window_via(via, index, start, window.min(size)).await?;
             let (mut at, mut first, mut stop) = (0, None, 0);
             let (mut has_records, mut next, mut due) = (false, offset, due);
             while let Some(total) = RecordBatch::total_bytes(&bytes[at..]) {
                 let Ok((batch, _)) = RecordBatch::split_first(&bytes[at..]) else {
-                    if total > bytes.len() - at && total <= (end - start) as usize - at {
+                    if total > bytes.len() - at && total <= size - at {
                         break;
                     }
                     return Err(damaged(at));
@@ -157,7 +179,7 @@ impl Log {
                 stop = at;
             }
             let Some((first_at, first_total)) = first else {
-                if bytes.len() >= (end - start) as usize {
+                if bytes.len() >= size {
                     return Err(damaged(at));
                 }
                 // The batch is larger than the window, or the window ended before it.
@@ -228,6 +250,14 @@ impl Log {
         offsets.into_iter().find(|at| *at > offset).unwrap_or(next).max(offset.plus(1))
     }
 
+    /// The disk may have returned wrong bytes only once, so the page cache must not keep them.
+    fn corrupt_in_window(&self, index: usize, position: u64) -> StorageError {
+        if let Some(file) = &self.state.borrow().segments[index].cached_file {
+            file.evict(&(position..position + WINDOW_BYTES as u64));
+        }
+        self.damaged(index, position)
+    }
+
     pub(super) fn damaged(&self, index: usize, position: u64) -> StorageError {
         let (base, at) = (self.state.borrow().segments[index].base, position as u32);
         self.home().rot.borrow_mut().insert(self.id, (base, at..=at));
@@ -236,6 +266,59 @@ impl Log {
             position,
             what: "the batch is invalid or has an unexpected offset",
         }
+    }
+
+    async fn read_window_via(
+        &self,
+        via: Via,
+        index: usize,
+        position: u32,
+        len: usize,
+    ) -> Result<SharedBytes, StorageError> {
+        let is_stable = position as usize + len <= self.state.borrow().stable_end(index) as usize;
+        if via == Via::Direct || !is_stable {
+            return self.read_window(index, position, len).await;
+        }
+        let file = self.cached_file(index).await?;
+        self.read_cached_file(index, &file, position, len).await
+    }
+
+    pub(super) async fn cached_file(
+        &self,
+        index: usize,
+    ) -> Result<Rc<OpenFile<CachedFile>>, StorageError> {
+        let open = || self.state.borrow().segments[index].cached_file.clone();
+        if let Some(file) = open() {
+            return Ok(file);
+        }
+        let place = self.home().place_for_file(self).await;
+        if let Some(file) = open() {
+            return Ok(file);
+        }
+        let path = self.state.borrow().segments[index].log_path(&self.dir());
+        let file = CachedFile::open(&path).map_err(|error| StorageError::of(&path, "open", &error));
+        let file = OpenFile::new(file?, place);
+        let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
+        self.state.borrow_mut().segments[index].cached_file = kept;
+        Ok(file)
+    }
+
+    pub(super) async fn read_cached_file(
+        &self,
+        index: usize,
+        file: &CachedFile,
+        position: u32,
+        len: usize,
+    ) -> Result<SharedBytes, StorageError> {
+        let end = position + len as u32;
+        {
+            let mut state = self.state.borrow_mut();
+            assert!(end <= state.stable_end(index), "no write overlaps a buffered read");
+            let segment = &mut state.segments[index];
+            segment.page_cache_end = segment.page_cache_end.max(end);
+        }
+        let read = file.read_at(self.read_buffer(len), u64::from(position), len).await;
+        self.finish_read(index, position, len, read)
     }
 
     /// At most `len` bytes of a segment from `position`, from memory if they are there, else from
@@ -266,17 +349,29 @@ impl Log {
         let from = block_floor(position);
         let skip = (position - from) as usize;
         let bytes = (skip + len).next_multiple_of(DISK_BLOCK_BYTES);
-        let (home, is_window) = (self.home(), (LARGE_READ_BYTES..=WINDOW_BYTES).contains(&bytes));
-        let kept = is_window.then(|| home.windows.borrow_mut().take()).flatten();
+        let read = file.read_at(self.read_buffer(bytes), u64::from(from), bytes).await;
+        Ok(self.finish_read(index, from, skip + len, read)?.slice(skip..skip + len))
+    }
+
+    fn read_buffer(&self, bytes: usize) -> ChunkWriter {
+        let is_window = (LARGE_READ_BYTES..=WINDOW_BYTES).contains(&bytes);
+        let kept = is_window.then(|| self.home().windows.borrow_mut().take()).flatten();
         let writer = kept.unwrap_or_else(|| {
-            ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes })
+            ChunkWriter::with_capacity(if is_window { WINDOW_BYTES } else { bytes.max(1) })
         });
-        assert!(
-            writer.filled() == 0 && bytes <= writer.capacity(),
-            "memory comes empty, and enough of it"
-        );
-        let (read, writer) = file.read_at(writer, u64::from(from), bytes).await;
-        let found = writer.share(0..writer.filled());
+        assert!(writer.filled() == 0 && bytes <= writer.capacity(), "the buffer has room");
+        writer
+    }
+
+    /// Returns the first `len` bytes of a read at `position`, and its buffer to the pool.
+    fn finish_read(
+        &self,
+        index: usize,
+        position: u32,
+        len: usize,
+        (read, writer): (io::Result<usize>, ChunkWriter),
+    ) -> Result<SharedBytes, StorageError> {
+        let (home, found) = (self.home(), writer.share(0..writer.filled()));
         // Counted by what comes back: a read may be given up half-way.
         if home.windows.borrow().spare() < home.windows_kept.get() {
             home.windows.borrow_mut().retire(writer);
@@ -285,10 +380,10 @@ impl Log {
             let path = self.state.borrow().segments[index].log_path(&self.dir());
             StorageError::of(&path, "read", &error)
         })?;
-        if read < skip + len {
-            return Err(self.damaged(index, u64::from(from) + read as u64));
+        if read < len {
+            return Err(self.damaged(index, u64::from(position) + read as u64));
         }
-        Ok(found.slice(skip..skip + len))
+        Ok(found.slice(0..len))
     }
 
     /// Loads a segment's index, or rebuilds it from the segment.
@@ -507,6 +602,13 @@ impl LogState {
             Ordering::Equal => self.written.position,
             Ordering::Greater => 0,
         }
+    }
+
+    /// The end of the pages of a segment that no append writes again. A direct write and a buffered
+    /// read of one page must never overlap, or the page cache could keep its old bytes.
+    pub(super) fn stable_end(&self, index: usize) -> u32 {
+        let (end, page) = (self.written_end(index), page_bytes() as u32);
+        if index < self.written.segment { end } else { end / page * page }
     }
 
     /// Where the bytes of a segment end that readers may see.

@@ -195,6 +195,8 @@ impl Log {
             // Another log may have its directory's name by now.
             return Err(StorageError::Offline);
         }
+        // The write loads the rest of its first and last page, which nobody has verified.
+        self.state.borrow_mut().segments[rot.segment].cached_file = None;
         let path = self.state.borrow().segments[rot.segment].log_path(&self.dir());
         // Through the page cache: whole blocks would make a closed segment longer than its batches.
         let file = open_file(&path, false, false)?;

@@ -8,6 +8,7 @@ use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{Offset, RecordBatch};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::lasting::LABEL_BYTES;
+use runtime::page_cache::CachedFile;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -46,6 +47,11 @@ pub(crate) struct LogSegment {
     pub(crate) end: u32,
     /// Open, or not yet made or opened.
     pub(crate) file: Option<Rc<OpenFile>>,
+    /// The same file for fetches, which read it through the page cache.
+    pub(crate) cached_file: Option<Rc<OpenFile<CachedFile>>>,
+    /// The end of all reads through the page cache. A socket may still reference those pages, so no
+    /// batch is ever appended below it: after such a truncation, the log rolls to a new segment.
+    pub(crate) page_cache_end: u32,
     /// Bytes of the file that exist, preallocated ones included.
     pub(crate) allocated: u64,
     /// `None` until loaded.
@@ -107,6 +113,8 @@ impl LogSegment {
             compacted: None,
             end: 0,
             file: None,
+            cached_file: None,
+            page_cache_end: 0,
             allocated: 0,
             index: Some(SegmentIndex::new()),
             slabs: VecDeque::new(),
@@ -120,6 +128,11 @@ impl LogSegment {
             damaged_at: None,
             max_timestamp: None,
         }
+    }
+
+    /// Closes its files once nobody uses them, which also drops what was verified.
+    pub(crate) fn close_files(&mut self) {
+        (self.file, self.cached_file) = (None, None);
     }
 
     pub(crate) fn log_path(&self, dir: &Path) -> PathBuf {

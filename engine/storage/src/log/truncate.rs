@@ -206,6 +206,7 @@ impl Log {
         active.appended_ms = state.segments[index].appended_ms;
         if place.position > 0 {
             (active.end, active.boundary, active.index) = (place.position, place.position, None);
+            active.page_cache_end = state.segments[index].page_cache_end;
         }
         assert!(place.position <= state.segments[index].end, "it is cut where it has bytes");
         assert!(place.offset <= state.log_end, "a cut makes it shorter");

@@ -11,3 +11,4 @@ mod retention;
 mod scrub;
 mod space;
 mod truncate;
+mod zero_copy;

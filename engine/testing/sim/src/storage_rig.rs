@@ -601,7 +601,14 @@ async fn read_all(log: &Log, start: Offset, end: Offset) -> Result<Vec<Batch>, S
     while offset < end {
         out.clear();
         if log.read_cached(offset, 100_000, end, &mut out) == Read::Miss {
-            log.read_disk(offset, 100_000, end, &mut out).await?;
+            let read = log.read_zero_copy(offset, 100_000, end, &mut out).await?;
+            // A read that fails here is repeated by the copying path, which reports the error.
+            if let Some(file) = read.file {
+                match file.range.read().await {
+                    Ok(bytes) => out.push(bytes),
+                    Err(_) => drop(log.read_disk(offset, 100_000, end, &mut out).await?),
+                }
+            }
         }
         let bytes = out.iter().map(|piece| &piece[..]).collect::<Vec<_>>().concat();
         let mut rest = &bytes[..];

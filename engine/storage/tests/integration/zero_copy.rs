@@ -1,0 +1,214 @@
+//! Records that are sent from the page cache, through a simulated socket, while their log changes.
+
+use model::record_batch::BatchBuilder;
+use model::{
+    Compression, LeaderEpoch, LogSettings, Offset, PartitionIndex, RecordBatch, TopicId,
+    TopicPartition,
+};
+use runtime::buffer::SharedBytes;
+use runtime::page_cache::FileRange;
+use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
+use runtime::simulated::Disk;
+use runtime::socket::{Listener, Socket};
+use runtime::world::World;
+use runtime::{both, fs};
+use std::cell::Cell;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Log, LogDir, PartitionNotes, TailCache};
+
+const IP: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+const SETTINGS: LogSettings = LogSettings { segment_bytes: 500_000, segment_ms: i64::MAX };
+const BATCHES: i64 = 80;
+const FETCH_BYTES: usize = 200_000;
+const ID: TopicPartition =
+    TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
+
+/// Appends a batch of one record, whose value repeats the epoch.
+fn append(log: &Log, epoch: u8) {
+    let mut builder = BatchBuilder::default();
+    builder.begin(0);
+    builder.push(0, None, Some(&[epoch; 10_000]), &[]);
+    let batch = RecordBatch::validate_produced(builder.finish(Compression::None), 1 << 20).unwrap();
+    log.append(batch, log.log_end(), LeaderEpoch(epoch.into())).unwrap();
+}
+
+async fn flush(log: &Log) {
+    while log.is_dirty(true) {
+        log.flush(true).await.unwrap();
+    }
+}
+
+/// Runs a test with a log of two segments, of which nothing is in the tail cache.
+fn with_log(seed: u64, test: impl AsyncFnOnce(&Log, &Disk) + 'static) {
+    let (mut world, disk, is_done) = (World::new(seed), Disk::default(), Rc::new(Cell::new(false)));
+    let (machine, done) = (world.add_machine(IP.into(), disk.clone()), Rc::clone(&is_done));
+    world.start(machine, move || async move {
+        fs::create_dir_all(Path::new("/d/partitions")).unwrap();
+        let home =
+            LogDir::new(Path::new("/d"), true, &TailCache::new(1 << 20), None, Arc::default());
+        let log = Log::create(&home, ID, SETTINGS).unwrap();
+        for number in 0..BATCHES {
+            append(&log, if number < 30 { 1 } else { 2 });
+            flush(&log).await;
+        }
+        log.close().await.unwrap();
+        drop(log);
+        let (log, _) = Log::open(&home, ID, SETTINGS, &PartitionNotes::default()).await.unwrap();
+        test(&log, &disk).await;
+        done.set(true);
+    });
+    world.run_for(Duration::from_secs(60));
+    assert!(is_done.get(), "seed {seed} did not finish");
+}
+
+/// What a peer receives of a range, and whether the send succeeded.
+async fn sent(range: &FileRange) -> (Vec<u8>, bool) {
+    let address = SocketAddr::new(IP.into(), 9092);
+    let listener = Listener::bind(address, false).unwrap();
+    let (server, client) = both(listener.accept(), Socket::connect(address)).await;
+    let send = async move { server.unwrap().send_file(range).await.is_ok() };
+    let receive = async {
+        let (client, mut pool, mut all) = (client.unwrap(), ReceivePool::new(1 << 16, 4), vec![]);
+        let mut buffer = ReceiveBuffer::new(&mut pool);
+        loop {
+            buffer.make_room(1, &mut pool);
+            match client.receive(&mut buffer, 0).await {
+                Ok(bytes @ 1..) => all.extend_from_slice(&buffer.take(bytes)),
+                _ => return all,
+            }
+        }
+    };
+    both(receive, send).await
+}
+
+/// The offset and the epoch of each batch up to the first invalid one.
+fn valid_batches(mut bytes: &[u8]) -> Vec<(i64, i32)> {
+    let mut found = Vec::new();
+    while let Some((batch, rest)) =
+        RecordBatch::split_first(bytes).ok().filter(|b| b.0.crc_matches())
+    {
+        found.push((batch.base_offset().0, batch.leader_epoch().0));
+        bytes = rest;
+    }
+    found
+}
+
+async fn range_at(log: &Log, offset: i64) -> FileRange {
+    let mut out = Vec::new();
+    let read = log.read_zero_copy(Offset(offset), FETCH_BYTES, log.log_end(), &mut out).await;
+    read.unwrap().file.expect("the offset has an index entry").range
+}
+
+/// The offsets that a consumer gets until its first error. No response may have an invalid batch.
+async fn consume(log: &Log, mut offset: i64, below: i64) -> Vec<i64> {
+    let mut offsets = Vec::new();
+    while offset < below {
+        let mut out: Vec<SharedBytes> = Vec::new();
+        let read = log.read_zero_copy(Offset(offset), FETCH_BYTES, Offset(below), &mut out).await;
+        let bytes = match read.map(|read| read.file) {
+            Err(_) => break,
+            Ok(None) => out.iter().flat_map(|piece| piece.to_vec()).collect(),
+            Ok(Some(file)) => sent(&file.range).await.0,
+        };
+        let batches = valid_batches(&bytes);
+        assert!(bytes.len() <= FETCH_BYTES && batches.len() == bytes.len() / 10_072, "at {offset}");
+        offsets.extend(batches.iter().map(|(offset, _)| offset));
+        offset = offsets.last().unwrap() + 1;
+    }
+    offsets
+}
+
+fn first_segment(log: &Log) -> PathBuf {
+    log.home().partition_path(ID).join("00000000000000000000.log")
+}
+
+#[test]
+fn every_start_and_end_gives_exactly_its_records_despite_evictions() {
+    for seed in 0..12 {
+        with_log(seed, async move |log, disk| {
+            disk.set_evictions(seed % 4 * 3);
+            let (from, below) = (seed as i64, BATCHES - seed as i64 * 2);
+            for _ in 0..3 {
+                assert_eq!(consume(log, from, below).await, Vec::from_iter(from..below));
+            }
+            assert!(
+                disk.spliced_bytes() > if seed % 4 == 0 { 1_000_000 } else { 0 },
+                "{}",
+                disk.spliced_bytes()
+            );
+        });
+    }
+}
+
+#[test]
+fn corruption_in_pages_that_were_verified_and_evicted_is_never_sent() {
+    // The last position is in the page that two spans share.
+    for position in [50, 100_000, 16 * 10_072 - 1] {
+        with_log(1, async move |log, disk| {
+            let range = range_at(log, 0).await;
+            assert_eq!(range.len(), 16 * 10_072);
+            disk.scribble(&first_segment(log), position, b"x");
+            // These reads load the page again, before the range that was verified earlier is sent.
+            range_at(log, 16).await;
+            let intact = Vec::from_iter(0..position as i64 / 10_072);
+            assert_eq!(consume(log, 0, BATCHES).await, intact);
+            assert_eq!(sent(&range).await, (vec![], false));
+            assert!(log.is_rotten());
+        });
+    }
+}
+
+#[test]
+fn an_eviction_between_the_read_and_the_send_is_noticed() {
+    // The CRC covers neither of the first two positions: the offset and the leader epoch.
+    for position in [10_072 + 7, 10_072 + 15, 30_000] {
+        with_log(1, async move |log, disk| {
+            let range = range_at(log, 0).await;
+            disk.scribble(&first_segment(log), position, b"x");
+            assert_eq!(sent(&range).await, (vec![], false));
+        });
+    }
+}
+
+#[test]
+fn batches_that_follow_a_truncation_never_take_the_place_of_sent_ones() {
+    with_log(1, async |log, _| {
+        let range = range_at(log, 0).await;
+        assert_eq!(log.truncate(Offset(5)).await.unwrap(), Offset(5));
+        (0..30).for_each(|_| append(log, 3));
+        flush(log).await;
+        assert_eq!(fs::read(&first_segment(log)).await.unwrap().len(), 5 * 10_072);
+        let (bytes, is_whole) = sent(&range).await;
+        assert!(!is_whole && valid_batches(&bytes).iter().all(|(_, epoch)| *epoch == 1));
+        assert_eq!(consume(log, 0, 35).await, Vec::from_iter(0..35));
+    });
+}
+
+#[test]
+fn a_range_of_a_deleted_segment_is_still_sent_whole() {
+    with_log(1, async |log, _| {
+        let range = range_at(log, 0).await;
+        assert_eq!(log.truncate(Offset(0)).await.unwrap(), Offset(0));
+        (0..30).for_each(|_| append(log, 3));
+        flush(log).await;
+        let expected = Vec::from_iter((0..16).map(|offset| (offset, 1)));
+        assert_eq!(valid_batches(&sent(&range).await.0), expected);
+    });
+}
+
+#[test]
+fn responses_that_nobody_reads_hold_a_bounded_number_of_files() {
+    with_log(1, async |log, _| {
+        log.home().keep_open(8);
+        let held = [range_at(log, 0).await, range_at(log, 16).await];
+        let mut out = Vec::new();
+        let read = log.read_zero_copy(Offset(0), FETCH_BYTES, log.log_end(), &mut out).await;
+        assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
+        drop(held);
+        range_at(log, 0).await;
+    });
+}
