@@ -9,7 +9,7 @@ use model::{BatchBuilder, Offset, RecordBatch};
 use partition::Producers;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use std::sync::Arc;
-use storage::Log;
+use storage::{FileRecords, Log};
 use wire::fetch::{AbortedTransaction, FetchResult};
 
 /// A spare part keeps memory for at most this many partitions.
@@ -45,6 +45,8 @@ pub(crate) struct Entry {
     pub(crate) index: u32,
     pub(crate) result: FetchResult,
     pub(crate) pieces: (u32, u32),
+    /// The records, if they are sent from the page cache. There are no pieces then.
+    pub(crate) file: Option<Box<FileRecords>>,
     pub(crate) aborted: (u32, u32),
 }
 
@@ -80,7 +82,10 @@ impl ShardPart {
         }
         let (mut ends, mut batches) = (0i64, 0);
         for share in shares() {
-            for Entry { result, pieces, .. } in &share.entries {
+            for Entry { result, pieces, file, .. } in &share.entries {
+                if file.is_some() {
+                    return None;
+                }
                 ends = ends.wrapping_add(result.high_watermark);
                 let records = &share.pieces[pieces.0 as usize..pieces.1 as usize];
                 let Some((_, to)) = span_of(records) else { continue };
@@ -235,7 +240,8 @@ impl ShardPart {
         }
         let entry = self.entries.last_mut().expect("pushed just now");
         let records = &self.pieces[entry.pieces.0 as usize..entry.pieces.1 as usize];
-        let Some((from, to)) = span_of(records) else { return };
+        let in_file = entry.file.as_ref().map(|file| (file.offsets.start, file.offsets.end));
+        let Some((from, to)) = in_file.or_else(|| span_of(records)) else { return };
         self.aborted.extend(producers.aborted(from, to).map(|aborted| AbortedTransaction {
             producer_id: aborted.producer.0,
             first_offset: aborted.first.0,
@@ -273,7 +279,16 @@ impl ShardPart {
         self.failed |= !result.may_have_records();
         let pieces = (range.start as u32, range.end as u32);
         let aborted = (self.aborted.len() as u32, self.aborted.len() as u32);
-        self.entries.push(Entry { index, result, pieces, aborted });
+        self.entries.push(Entry { index, result, pieces, file: None, aborted });
+    }
+
+    /// Gives the entry that was pushed last its records from the page cache.
+    pub(crate) fn add_file(&mut self, file: FileRecords) {
+        let entry = self.entries.last_mut().expect("pushed just now");
+        assert_eq!(entry.result.records_bytes, 0, "records come from memory or from a file");
+        entry.result.records_bytes = file.range.len();
+        self.bytes += file.range.len();
+        entry.file = Some(Box::new(file));
     }
 }
 

@@ -409,6 +409,12 @@ pub const METRICS: &[Metric] = &[
     counter("weir_io_writes_total", "", "File write operations."),
     counter("weir_io_written_bytes_total", "", "Bytes written to files."),
     counter("weir_io_syncs_total", "", "File fsync operations, including synchronous writes."),
+    counter(
+        "weir_io_read_bytes_total",
+        "",
+        "Bytes copied into memory from the disk or the page cache.",
+    ),
+    counter("weir_io_spliced_bytes_total", "", "Bytes sent from the page cache without a copy."),
     gauge("process_start_time_seconds", "", "Start time of the process since the Unix epoch."),
     gauge("process_open_fds", "", "Number of open file descriptors."),
     gauge("process_max_fds", "", "Maximum number of open file descriptors."),

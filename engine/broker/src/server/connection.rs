@@ -22,12 +22,14 @@ use config::logging::warning_of;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
+use runtime::page_cache::FileRange;
 use runtime::receive_buffer::ReceiveBuffer;
 use runtime::socket::{Socket, was_interrupted};
 use runtime::{Slice, timer};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -395,7 +397,7 @@ where
         &mut self,
         buffer: &mut ReceiveBuffer,
         wanted: usize,
-    ) -> Result<std::io::Result<usize>, String> {
+    ) -> Result<io::Result<usize>, String> {
         let mut receive = pin!(self.stream.receive(buffer, wanted));
         loop {
             let look_at = self.large.as_ref().map(|_| clock::now() + LARGE_LOOK);
@@ -737,12 +739,30 @@ impl<F: Future<Output = Outcome>> InFlight<F> {
     }
 }
 
+/// Returns false if the peer is gone.
+async fn send(
+    stream: &Stream,
+    pieces: &mut Vec<SharedBytes>,
+    files: &mut Vec<(usize, FileRange)>,
+) -> Result<bool, String> {
+    if files.is_empty() {
+        return Ok(stream.send(pieces).await.is_ok());
+    }
+    match Box::pin(stream.send_with_files(pieces, files)).await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err("a segment was truncated or became corrupt during a fetch".to_owned())
+        }
+        sent => Ok(sent.is_ok()),
+    }
+}
+
 async fn respond<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
     pipeline: &Pipeline<F>,
 ) -> Result<(), String> {
     let mut pieces: Vec<SharedBytes> = Vec::new();
+    let mut files: Vec<(usize, FileRange)> = Vec::new();
     let mut answered: Vec<(ApiKey, usize)> = Vec::new();
     loop {
         // Wait for the oldest request, then take along whatever else is done behind it.
@@ -769,6 +789,11 @@ async fn respond<F: Future<Output = Outcome>>(
                         pieces.append(&mut response);
                         shard.give_back_pieces(response);
                     }
+                    Outcome::RespondWithFiles(mut response, ranges) => {
+                        files.extend(ranges.into_iter().map(|(at, one)| (pieces.len() + at, one)));
+                        pieces.append(&mut response);
+                        shard.give_back_pieces(response);
+                    }
                     Outcome::Silence => {}
                     Outcome::Close(why) => close = Some(why),
                 }
@@ -780,9 +805,9 @@ async fn respond<F: Future<Output = Outcome>>(
         if !pieces.is_empty() {
             let began = clock::now();
             pipeline.is_sending.set(true);
-            let sent = stream.send(&mut pieces).await;
+            let is_sent = send(stream, &mut pieces, &mut files).await;
             pipeline.is_sending.set(false);
-            if sent.is_err() {
+            if !is_sent? {
                 return Ok(());
             }
             pipeline.has_sent.set(true);

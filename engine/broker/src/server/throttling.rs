@@ -205,6 +205,8 @@ impl Throttling {
 
 /// The first piece of a response, which starts with the length of the frame.
 fn head_of(outcome: &mut Outcome) -> Option<&mut SharedBytes> {
-    let Outcome::Respond(pieces) = outcome else { return None };
+    let (Outcome::Respond(pieces) | Outcome::RespondWithFiles(pieces, _)) = outcome else {
+        return None;
+    };
     pieces.first_mut().filter(|head| head.len() > PREFIX_BYTES)
 }

@@ -7,6 +7,7 @@ use model::limits::ANSWER_BYTES_MAX;
 use runtime::Slice;
 use runtime::budget::{Budget, Held};
 use runtime::buffer::SharedBytes;
+use runtime::page_cache::FileRange;
 use std::rc::Rc;
 use wire::messages::Message;
 use wire::{WireError, header};
@@ -18,6 +19,8 @@ const LARGE_ANSWER_BYTES: usize = 64 * 1024;
 pub(crate) enum Outcome {
     /// Send these bytes.
     Respond(Vec<SharedBytes>),
+    /// Send these bytes, and each range of a file before the piece with its index.
+    RespondWithFiles(Vec<SharedBytes>, Vec<(usize, FileRange)>),
     /// Send nothing (`acks=0`).
     Silence,
     /// End the connection, because of this.
@@ -25,10 +28,18 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    pub(crate) fn of(pieces: Vec<SharedBytes>, files: Vec<(usize, FileRange)>) -> Self {
+        if files.is_empty() { Self::Respond(pieces) } else { Self::RespondWithFiles(pieces, files) }
+    }
+
     /// Bytes of the answer.
     pub(crate) fn bytes(&self) -> usize {
+        let sum = |pieces: &[SharedBytes]| pieces.iter().map(|piece| piece.len()).sum::<usize>();
         match self {
-            Self::Respond(pieces) => pieces.iter().map(|piece| piece.len()).sum(),
+            Self::Respond(pieces) => sum(pieces),
+            Self::RespondWithFiles(pieces, files) => {
+                sum(pieces) + files.iter().map(|(_, range)| range.len()).sum::<usize>()
+            }
             Self::Silence | Self::Close(_) => 0,
         }
     }

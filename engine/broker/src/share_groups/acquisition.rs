@@ -286,7 +286,7 @@ impl<'a> Work<'a> {
         let (hosted, from, below) = (&self.hosted, offsets.start, offsets.end);
         if !hosted.is_remote(from)
             && hosted.log.read_cached(from, take.bytes_max, below, pieces) == Read::Miss
-            && let Err(error) = hosted.log.read_disk(from, take.bytes_max, below, pieces).await
+            && let Err(error) = hosted.log.read_shared(from, take.bytes_max, below, pieces).await
         {
             let why = with_remedy(&error);
             hosted.complain(&event!("Failed to read the log.", offset = from, error = why));

@@ -60,3 +60,4 @@ mod tiered_broker;
 mod tiered_compaction;
 mod tiering;
 mod transactions;
+mod zero_copy;

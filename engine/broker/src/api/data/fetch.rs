@@ -1,7 +1,8 @@
 //! Path: hot. Fetch 4-18: v7 sessions (KIP-227), v9 epochs, v12 flexible, v13 topic ids.
 //!
-//! Each shard reads the partitions it owns into a share; records are the log's own memory, sent
-//! beside the response head. A fetch that finds too little leaves its token with the partitions; when a
+//! Each shard reads the partitions it owns into a share; records are the log's own memory or ranges
+//! of the page cache, sent beside the response head.
+//! A fetch that finds too little leaves its token with the partitions; when a
 //! HighWatermark moves its shard reads its part again, and no other does.
 
 use crate::api::authorizer::Authorizer;
@@ -298,7 +299,7 @@ impl Round<'_> {
             others += 1;
         }
         if let Some(own) = on_disk {
-            read_with_disk(shard, image, fetch, own, share).await;
+            read_with_disk(shard, image, (request, fetch), own, share).await;
         }
         while others > 0 {
             let other = open.next_share().await;
@@ -345,7 +346,7 @@ pub(crate) fn read_owned(
     let task = async move {
         let fetch = FetchRequest::read(request.body(), request.version)
             .expect("the sending shard has read it");
-        read_with_disk(&shard, &image, &fetch, reading, &mut share).await;
+        read_with_disk(&shard, &image, (&request, &fetch), reading, &mut share).await;
         shard.mailbox.send(to, Message::Fetched { token, share });
     };
     spawn_for(client, Box::pin(task));
@@ -461,7 +462,7 @@ fn respond(
         })
     };
     let beside: usize = results.clone().map(|result| result.records_bytes).sum();
-    let (mut pieces, image) = (shard.take_pieces(), shard.image());
+    let (mut pieces, mut files, image) = (shard.take_pieces(), Vec::new(), shard.image());
     count(shard, &image, fetch, top.error, results.clone());
     let mut write = |top: FetchHead<'_>| {
         let head = shard.encode_head(|out| {
@@ -481,6 +482,7 @@ fn respond(
                 from = *cut;
                 let (first, last) = (entry.pieces.0 as usize, entry.pieces.1 as usize);
                 pieces.extend_from_slice(&records[first..last]);
+                files.extend(entry.file.iter().map(|file| (pieces.len(), file.range.clone())));
             }
         }
         pieces.push(head.slice(from..head.len()));
@@ -505,5 +507,5 @@ fn respond(
         }
         Some(Part::Sessionless) | None => write(top),
     }
-    Outcome::Respond(pieces)
+    Outcome::of(pieces, files)
 }

@@ -4,6 +4,7 @@ use crate::api::data::list_offsets::READ_COMMITTED;
 use crate::fetch::pending_requests::Token;
 use crate::fetch::replica_sessions;
 use crate::fetch::shard_part::ShardPart;
+use crate::network::request::Request;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::remote_storage::reads;
@@ -15,7 +16,7 @@ use metadata::image::MetadataImage;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
 use std::rc::Rc;
-use storage::Read;
+use storage::{FetchRead, FileRecords, Read};
 use wire::fetch::{EpochEnd, FetchPartition, FetchRequest, FetchResult};
 
 /// What a fetch has read from disks may take so much more memory than twice what it may bring.
@@ -113,7 +114,7 @@ pub(super) fn read_cached(
                 share.shorten_gap(first_piece, offset);
             }
         }
-        finish(share, &hosted, fetch, reading, index as u32, result, first_piece);
+        finish(share, &hosted, fetch, reading, index as u32, result, (first_piece, None));
     }
     share.hold(&shard.node.fetch_memory, share.bytes);
     true
@@ -138,7 +139,7 @@ fn read_remote(
         share.keep_within(first_piece, bytes_max);
     }
     if share.pieces.len() == first_piece {
-        return finish(share, hosted, fetch, reading, index as u32, result, first_piece);
+        return finish(share, hosted, fetch, reading, index as u32, result, (first_piece, None));
     }
     if fetch.replica_id >= 0 {
         share.shorten_gap(first_piece, offset);
@@ -161,14 +162,23 @@ struct PartitionRead {
     bytes_max: usize,
     /// The records, if they came from disk.
     pieces: Vec<SharedBytes>,
+    /// TLS needs the records in memory.
+    is_encrypted: bool,
+    found: FetchRead,
 }
 
 impl PartitionRead {
     async fn read_disk(&mut self) {
         let Self { offset, below, bytes_max, .. } = *self;
-        if let Err(error) =
-            self.hosted.log.read_disk(offset, bytes_max, below, &mut self.pieces).await
-        {
+        let (log, out) = (&self.hosted.log, &mut self.pieces);
+        let read = match self.is_encrypted {
+            true => log.read_shared(offset, bytes_max, below, out).await.map(drop),
+            false => {
+                let found = log.read_zero_copy(offset, bytes_max, below, out).await;
+                found.map(|found| self.found = found)
+            }
+        };
+        if let Err(error) = read {
             let error = with_remedy(&error);
             self.hosted.complain(&event!(
                 "Failed to read the log.",
@@ -181,7 +191,7 @@ impl PartitionRead {
 
     /// Adds its result to the share, whose pieces from `first_piece` on are its records.
     fn finish(
-        &self,
+        mut self,
         share: &mut ShardPart,
         fetch: &FetchRequest<'_>,
         reading: Reading,
@@ -191,8 +201,11 @@ impl PartitionRead {
             // An eviction during the read has dropped the aborted transactions of these records. The
             // response goes out at once, and the next fetch reads from the bucket.
             share.pieces.truncate(first_piece);
+            self.found.file = None;
             share.is_news = true;
         }
+        // More records exist, so the response does not wait for `min_bytes`.
+        share.is_news |= self.found.is_cut_short;
         if share.pieces.len() > first_piece {
             share.keep_within(first_piece, self.bytes_max);
             if fetch.replica_id >= 0 {
@@ -200,7 +213,8 @@ impl PartitionRead {
                 share.shorten_gap(first_piece, self.offset);
             }
         }
-        finish(share, &self.hosted, fetch, reading, self.index, self.result, first_piece);
+        let records = (first_piece, self.found.file);
+        finish(share, &self.hosted, fetch, reading, self.index, self.result, records);
     }
 }
 
@@ -208,10 +222,11 @@ impl PartitionRead {
 pub(super) async fn read_with_disk(
     shard: &Shard,
     image: &MetadataImage,
-    fetch: &FetchRequest<'_>,
+    (request, fetch): (&Request, &FetchRequest<'_>),
     reading: Reading,
     share: &mut ShardPart,
 ) {
+    let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
     // The memory is reserved first, because other fetches read while this one waits for the disk.
     let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
     share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
@@ -243,8 +258,18 @@ pub(super) async fn read_with_disk(
         let budget = budget(&asked, reading, share).filter(|_| result.may_have_records());
         let cached =
             budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
-        let (bytes_max, pieces) = (budget.unwrap_or(0), Vec::new());
-        let read = PartitionRead { index, hosted, result, offset, below, bytes_max, pieces };
+        let (bytes_max, pieces, found) = (budget.unwrap_or(0), Vec::new(), FetchRead::default());
+        let read = PartitionRead {
+            index,
+            hosted,
+            result,
+            offset,
+            below,
+            bytes_max,
+            pieces,
+            is_encrypted,
+            found,
+        };
         match cached == Some(Read::Miss) && may_hold > 0 {
             true => queued.push(read),
             false => read.finish(share, fetch, reading, first_piece),
@@ -411,11 +436,12 @@ fn finish(
     reading: Reading,
     index: u32,
     result: FetchResult,
-    first_piece: usize,
+    (first_piece, file): (usize, Option<FileRecords>),
 ) {
-    let is_empty = share.pieces.len() == first_piece;
+    let is_empty = share.pieces.len() == first_piece && file.is_none();
     share.let_go_of_slabs(&hosted.log, first_piece);
     share.push(index, result, first_piece);
+    file.into_iter().for_each(|file| share.add_file(file));
     if fetch.isolation_level == READ_COMMITTED && !is_empty {
         share.tell_aborted(&hosted.producers.borrow());
     }

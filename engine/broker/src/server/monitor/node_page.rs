@@ -77,6 +77,8 @@ fn put_event_loops(out: &mut String) {
         ("weir_io_writes_total", io.writes),
         ("weir_io_written_bytes_total", io.written_bytes),
         ("weir_io_syncs_total", io.syncs),
+        ("weir_io_read_bytes_total", io.read_bytes),
+        ("weir_io_spliced_bytes_total", io.spliced_bytes),
     ] {
         put_metric(out, name, count);
     }

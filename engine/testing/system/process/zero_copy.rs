@@ -1,0 +1,52 @@
+//! Consumers and followers get older records from the page cache, without a copy.
+
+use crate::monitoring::{page, sum};
+use crate::produce_consume::text;
+use crate::three_nodes::ThreeNodes;
+use crate::tiered_broker::{TieredBroker, until};
+use testkit::seccomp::Filter;
+
+const SPLICED: &str = "weir_io_spliced_bytes_total";
+const COPIED: &str = "weir_io_read_bytes_total";
+const SMALL_CACHE: &str = "weir.tail.cache.bytes=1048576 weir.scrub.interval.ms=0";
+
+fn lines() -> String {
+    (0..12_000).map(|number| format!("{number:01000}\n")).collect()
+}
+
+/// The bytes that the broker splices and copies for a second consumer of 12 MB.
+fn second_read(settings: &str) -> [f64; 2] {
+    let mut broker = TieredBroker::start(|_| format!("{SMALL_CACHE} {settings}"));
+    broker.create("t", "segment.bytes=3000000").unwrap();
+    let (at, lines) = (&broker.process.address, lines());
+    text(at, "produce t", &lines);
+    assert!(text(at, "consume t", "") == lines);
+    let before = [SPLICED, COPIED].map(|name| broker.metric(name));
+    assert!(text(at, "consume t", "") == lines);
+    [broker.metric(SPLICED) - before[0], broker.metric(COPIED) - before[1]]
+}
+
+#[test]
+fn a_second_consumer_gets_its_records_without_a_copy() {
+    let [spliced, copied] = second_read("");
+    assert!(spliced > 8e6 && copied < 1.5e6, "{spliced} bytes were spliced, and {copied} copied");
+}
+
+#[test]
+fn a_seccomp_filter_that_kills_for_mincore_only_costs_the_copies() {
+    let [spliced, copied] = Filter::Systemd.apply_to(|| second_read(""));
+    assert!(spliced == 0.0 && copied > 8e6, "{spliced} bytes were spliced, and {copied} copied");
+}
+
+#[test]
+fn a_follower_catches_up_from_the_page_cache() {
+    let mut nodes = ThreeNodes::start(&[]);
+    let lines = lines();
+    nodes.kill(2);
+    let at = nodes.brokers[..2].join(",");
+    text(&at, "produce t", &lines);
+    nodes.restart(2);
+    let spliced = |node: usize| sum(&page(nodes.metrics[node], "/metrics"), SPLICED);
+    until("the follower has caught up", || spliced(0) + spliced(1) > 2e6);
+    assert!(text(&at, "consume t", "") == lines);
+}
