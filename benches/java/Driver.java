@@ -87,7 +87,7 @@ public final class Driver {
         for (String key : List.of("linger.ms", "batch.size", "compression.type")) {
             settings.put(key, text(key));
         }
-        settings.put("acks", "all");
+        settings.put("acks", text("acks"));
         settings.put("enable.idempotence", "false");
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
     }

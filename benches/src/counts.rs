@@ -75,6 +75,7 @@ impl Broker {
 fn main() {
     let mut one = Broker::start("1", "1");
     of_one_shard(&mut one.client);
+    of_a_second_reader(&mut one.client);
     of_two_shards(&mut Broker::start("2", "2"));
     shard_counts::check(|shards| {
         let Broker { client, _dir: dir, .. } = Broker::start(&shards.to_string(), "1");
@@ -114,6 +115,34 @@ fn of_one_shard(client: &mut Client) {
         shown(&format!("fetch 25 x 100 B, 4 partitions, {name}"), thousands, all);
         assert!(bytes > REQUESTS * PARTITIONS as u64 * records.len() as u64, "{bytes}");
     }
+}
+
+/// Fetches of 1 MiB that another consumer has made before. Each ends at an index entry.
+fn of_a_second_reader(client: &mut Client) {
+    const FETCHES: i64 = 8;
+    // These records are far from the tail cache, which has 32 MiB.
+    let frame_at = |offset| {
+        let asks = [FetchAsk { partition: 0, offset }];
+        frame(ApiKey::Fetch, 12, |out| {
+            fetch::put_request(out, 12, FETCH_LIMITS, "t", TopicId::ZERO, &asks);
+        })
+    };
+    let batch_bytes = batch(25, 100).len();
+    let mut all = || {
+        let mut offset = 0;
+        for _ in 0..FETCHES {
+            offset += (client.exchange(&frame_at(offset)).len() / batch_bytes) as i64 * 25;
+        }
+        offset
+    };
+    let thousands = all() as f64 / 1000.0;
+    shown("fetch 1 MiB, second reader", thousands, || _ = all());
+}
+
+/// The bytes that this process has read from block devices.
+fn disk_read_bytes() -> u64 {
+    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    io.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
 }
 
 /// Small batches, each read as soon as it is there. Half of the partitions are the other shard's, whichever has the connection.
@@ -160,6 +189,7 @@ fn fetch_frame(offsets: [i64; PARTITIONS as usize]) -> Vec<u8> {
 
 /// Runs the work; prints what it took, per 1,000 records.
 fn shown(name: &str, thousands: f64, work: impl FnOnce()) {
+    let from_disk = disk_read_bytes();
     let (before, allocations) = (runtime::process_io_counters(), runtime::allocations::count());
     work();
     // What an acknowledged request leaves behind is done a moment later.
@@ -172,6 +202,8 @@ fn shown(name: &str, thousands: f64, work: impl FnOnce()) {
         ("writes", after.writes - before.writes),
         ("syncs", after.syncs - before.syncs),
         ("KB written", (after.written_bytes - before.written_bytes) / 1024),
+        ("KB copied from files", (after.read_bytes - before.read_bytes) / 1024),
+        ("KB read from disk", (disk_read_bytes() - from_disk) / 1024),
     ] {
         println!("{name}: {what}\t{:.3}", count as f64 / thousands);
     }

@@ -5,6 +5,7 @@ use crate::compat::security::certificates;
 use crate::support::kafka;
 use crate::support::server_process::{PARTITIONS, Server, spawn};
 use crate::support::steps::{self, Done, program, top, write};
+use std::fmt::Display;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -111,7 +112,11 @@ impl Deployment {
 
     /// Creates a topic with a replica on every node.
     pub(crate) fn create_topic(&self, topic: &str) -> Done {
-        self.admin(&format!("topic create {topic} -p {PARTITIONS} -r {}", self.nodes.len()))
+        self.create_partitions(topic, PARTITIONS)
+    }
+
+    pub(crate) fn create_partitions(&self, topic: &str, partitions: impl Display) -> Done {
+        self.admin(&format!("topic create {topic} -p {partitions} -r {}", self.nodes.len()))
             .map(drop)
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod idle_replicas;
 pub(crate) mod loadgen_runs;
 pub(crate) mod measure;
 pub(crate) mod partition_count;
+pub(crate) mod produce_latency;
 pub(crate) mod profile;
 pub(crate) mod quotas;
 pub(crate) mod rdkafka_performance;

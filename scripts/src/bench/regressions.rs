@@ -38,6 +38,8 @@ fn tolerance(name: &str) -> (f64, f64) {
         // Completions that come together are reaped together: that is chance.
         "enters" | "wake-ups" => (0.5, 0.5),
         "submissions" | "hops" | "writes" | "syncs" | "KB written" => (0.06, 0.5),
+        // The kernel may evict a few pages, and the program's own code is read from disk too.
+        "KB copied from files" | "KB read from disk" => (0.06, 20.0),
         _ => (0.03, 0.0),
     }
 }

@@ -10,6 +10,7 @@ use crate::bench::idle_replicas;
 use crate::bench::loadgen_runs;
 use crate::bench::measure::{WEIR_ARGS, loadgen_result, median, number, with_weir};
 use crate::bench::partition_count;
+use crate::bench::produce_latency;
 use crate::bench::quotas;
 use crate::bench::rdkafka_performance;
 use crate::bench::replication;
@@ -65,7 +66,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu tiered scrub";
+                         tansu tiered scrub latency reads";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -113,6 +114,8 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "many" => partition_count::run(rounds),
         "metrics" => scrape_cost::run(rounds),
         "scrub" => scrub_cost::run(rounds),
+        "latency" => produce_latency::run(rounds),
+        "reads" => read_paths(rounds),
         "quotas" => quotas::run(rounds, options.trial),
         "tiered" => tiered::scenario::run(rounds, options.trial),
         "tail" => fetch_cost::run(rounds),
@@ -129,6 +132,11 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "floor" => floor(rounds),
         _ => loadgen_runs::run(scenario),
     }
+}
+
+fn read_paths(rounds: usize) -> Done {
+    let [program, dir] = [steps::program("read_paths"), top().join("target")];
+    steps::run(&program.to_string_lossy(), &[&dir.to_string_lossy(), &format!("--rounds={rounds}")])
 }
 
 /// All are held against the floor of acks=1. With cores as brokers no batch hops, as none does in the bare server.

@@ -143,11 +143,11 @@ impl Drivers {
         load: &Load,
         duration_ms: u64,
     ) -> Result<Observed, String> {
-        let (Load { rate, record_bytes, batch_bytes, linger_ms, .. }, brokers) =
+        let (Load { rate, record_bytes, batch_bytes, linger_ms, acks, .. }, brokers) =
             (load, route.brokers);
         let fields = format!(
             "command=window rate={rate} record.bytes={record_bytes} batch.size={batch_bytes} \
-             linger.ms={linger_ms} compression.type={} lead.in.ms={LEAD_IN_MS} \
+             linger.ms={linger_ms} compression.type={} lead.in.ms={LEAD_IN_MS} acks={acks} \
              duration.ms={duration_ms} bootstrap.servers={}",
             load.compression.unwrap_or("none"),
             if load.is_tls { &brokers.tls_servers } else { &brokers.servers }
@@ -193,10 +193,11 @@ fn loadgen(route: Route<'_>, flags: &str) -> Result<[String; 2], String> {
 /// Produces `load` with additional flags, and returns the text of `result.json`. The exit code is
 /// ignored, because an overloaded run is a result here.
 fn loadgen_produce(route: Route<'_>, load: &Load, flags: &str) -> Result<String, String> {
-    let (Load { record_bytes, batch_bytes, linger_ms, .. }, brokers) = (load, route.brokers);
+    let (Load { record_bytes, batch_bytes, linger_ms, acks, producers, .. }, brokers) =
+        (load, route.brokers);
     let mut flags = format!(
         "{flags} --record-size {record_bytes} --batch-size {batch_bytes} --linger-ms {linger_ms} \
-         --acks all --producers 1 --keep-topic --quiet --output window --bootstrap-server "
+         --acks {acks} --producers {producers} --keep-topic --quiet --output window --bootstrap-server "
     );
     flags += if load.is_tls { &brokers.tls_servers } else { &brokers.servers };
     if load.is_tls {
@@ -217,8 +218,10 @@ fn loadgen_produce(route: Route<'_>, load: &Load, flags: &str) -> Result<String,
 
 fn loadgen_window(route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Observed, String> {
     let flags = format!(
-        "--rate {} --consumers 1 --warmup {LEAD_IN_MS}ms --duration {duration_ms}ms --broker-pid {}",
+        "--rate {} --groups {} --consumers 1 --warmup {LEAD_IN_MS}ms --duration {duration_ms}ms \
+         --broker-pid {}",
         load.rate,
+        load.groups,
         route.brokers.pids()
     );
     let result = loadgen_produce(route, load, &flags)?;
@@ -229,7 +232,7 @@ fn loadgen_window(route: Route<'_>, load: &Load, duration_ms: u64) -> Result<Obs
     Ok(Observed {
         broker_cpu_s: number(&result, "/resources/broker/cpu_s")?,
         acknowledged: number(&result, "/throughput/acknowledged_per_s")? * seconds,
-        consumed: number(&result, "/throughput/consumed_per_s")? * seconds,
+        consumed: number(&result, "/throughput/consumed_per_s")? * seconds / load.groups as f64,
         p50_ms: latency("p50_ms"),
         p99_ms: latency("p99_ms"),
         sent_bytes: number(&result, "/batches/bytes")?,

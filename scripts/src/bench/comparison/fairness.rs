@@ -14,11 +14,17 @@ const MISSES_MAX: usize = 2;
 const HALVINGS_MAX: u32 = 3;
 const REPEATED_ROUNDS_MAX: usize = 2;
 
-/// A quantity in which less is better.
+/// A measured quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
     pub(crate) unit: &'static str,
+}
+
+impl Metric {
+    pub(crate) fn is_lower_better(self) -> bool {
+        self.unit != "records/s"
+    }
 }
 
 /// The measurements of one window.

@@ -3,7 +3,7 @@
 use crate::bench::spread::thousands;
 use std::fmt::Write as _;
 
-/// One producer and one consumer at a fixed rate, with `acks=all`.
+/// Producers and groups of one consumer each, at a fixed rate.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     /// The name for `--only`.
@@ -17,6 +17,10 @@ pub(crate) struct Load {
     /// With a codec the values are JSON text, and otherwise random bytes.
     pub(crate) compression: Option<&'static str>,
     pub(crate) is_tls: bool,
+    pub(crate) acks: &'static str,
+    pub(crate) producers: u64,
+    pub(crate) groups: u64,
+    pub(crate) partitions: u64,
 }
 
 pub(crate) const DEFAULT: Load = Load {
@@ -28,6 +32,10 @@ pub(crate) const DEFAULT: Load = Load {
     linger_ms: 1,
     compression: None,
     is_tls: false,
+    acks: "all",
+    producers: 1,
+    groups: 1,
+    partitions: 12,
 };
 pub(crate) const LARGE_BATCHES: Load = Load {
     name: "large-batches",
@@ -58,23 +66,57 @@ pub(crate) const ON_ONE_NODE: &[Load] = &[
         ..DEFAULT
     },
     Load { name: "tls", title: "TLS", rate: 30_000, is_tls: true, ..LARGE_BATCHES },
+    Load { name: "acks-1", title: "Leader acknowledgement", acks: "1", ..DEFAULT },
+    Load { name: "groups", title: "Eight groups", rate: 20_000, groups: 8, ..DEFAULT },
+    Load {
+        name: "connections",
+        title: "Many connections",
+        rate: 5_000,
+        linger_ms: 0,
+        producers: 200,
+        ..DEFAULT
+    },
+    Load {
+        name: "partitions",
+        title: "Many partitions",
+        rate: 30_000,
+        partitions: 1_000,
+        ..DEFAULT
+    },
 ];
 pub(crate) const ON_THREE_NODES: &[Load] =
     &[Load { rate: 20_000, ..DEFAULT }, Load { rate: 20_000, ..LARGE_BATCHES }];
 
 impl Load {
+    /// The Java driver has one producer and one consumer.
+    pub(crate) fn runs_in_java(&self) -> bool {
+        self.producers == 1 && self.groups == 1 && self.partitions == DEFAULT.partitions
+    }
+
     pub(crate) fn description(&self) -> String {
         let values = match self.compression {
             Some(codec) => format!("JSON text with `compression.type={codec}`"),
             None => "random data".to_owned(),
         };
+        let differences = [
+            (self.is_tls, ", over TLS".to_owned()),
+            (self.acks != DEFAULT.acks, format!(", with `acks={}`", self.acks)),
+            (self.producers > 1, format!(", from {} producers", self.producers)),
+            (self.groups > 1, format!(", for {} groups", self.groups)),
+            (
+                self.partitions != DEFAULT.partitions,
+                format!(", in {} partitions", thousands(self.partitions)),
+            ),
+        ];
+        let differences =
+            differences.into_iter().filter_map(|(applies, text)| applies.then_some(text));
         format!(
             "{}: records have {} bytes of {values}, `batch.size={}` and `linger.ms={}`{}.",
             self.title,
             thousands(self.record_bytes),
             self.batch_bytes,
             self.linger_ms,
-            if self.is_tls { ", over TLS" } else { "" }
+            differences.collect::<String>()
         )
     }
 }

@@ -7,5 +7,6 @@ pub(crate) mod drivers;
 pub(crate) mod fairness;
 pub(crate) mod java_client;
 pub(crate) mod loads;
+pub(crate) mod one_core;
 pub(crate) mod suites;
 pub(crate) mod table;

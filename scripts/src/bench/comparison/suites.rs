@@ -3,6 +3,7 @@
 use crate::bench::comparison::drivers::{self, Driver, Drivers, MEMORY, Route};
 use crate::bench::comparison::fairness::{self, Metric, Outcome, ROUNDS_MIN, Window};
 use crate::bench::comparison::loads::{self, Load, READ_RECORDS, Read};
+use crate::bench::comparison::one_core;
 use crate::bench::comparison::table::{Comparison, Row};
 use crate::bench::deployment::{Deployment, Software};
 use crate::bench::spread::{figure, thousands};
@@ -12,6 +13,7 @@ use std::time::Instant;
 
 const SIDES: [Software; 2] = [Software::Weir, Software::Kafka];
 const STARTUP: Metric = Metric { name: "Startup time", unit: "s" };
+const HIGHEST_RATE: Metric = Metric { name: "Highest sustained rate", unit: "records/s" };
 const WINDOW_MS: u64 = 4000;
 const JIT_WINDOW_MS: u64 = 10_000;
 /// The number of windows that the JIT warm-up may add to its minimum.
@@ -82,7 +84,7 @@ impl Suite {
         }
         let mut names: Vec<&str> = self.loads.iter().map(|load| load.name).collect();
         names.extend(self.reads.iter().map(|read| read.name));
-        names.extend((self.nodes == 1).then_some("startup"));
+        names.extend(["startup", "one-core"].into_iter().filter(|_| self.nodes == 1));
         match extent.only.iter().find(|only| !names.contains(&only.as_str())) {
             Some(only) => Err(format!("--only {only} is not one of {}", names.join(", "))),
             None => Ok(()),
@@ -115,6 +117,12 @@ impl Suite {
         if !reads.is_empty() {
             run.reads(&reads);
         }
+        if self.nodes == 1
+            && extent.includes("one-core")
+            && let Err(reason) = run.one_core()
+        {
+            run.fail("The search on one core", &reason);
+        }
         Ok(run.comparison)
     }
 
@@ -122,8 +130,8 @@ impl Suite {
         let mut notes = vec![
             self.durability.to_owned(),
             format!(
-                "Each load has one producer with `acks=all` and without idempotence, one consumer \
-                 and {PARTITIONS} partitions. Kafka has a 1 GB heap per node and the JVM flags of \
+                "Unless stated otherwise, a load has one producer with `acks=all` and without \
+                 idempotence, one consumer and {PARTITIONS} partitions. Kafka has a 1 GB heap per node and the JVM flags of \
                  its start script."
             ),
             format!(
@@ -269,9 +277,14 @@ impl Run<'_> {
 
     fn load(&mut self, load: &Load) {
         let (mut rate, window_ms) = (self.extent.scaled(load.rate), self.extent.window_ms());
-        for driver in [Driver::Loadgen, Driver::Java] {
+        for driver in
+            [Driver::Loadgen].into_iter().chain(load.runs_in_java().then_some(Driver::Java))
+        {
             let topic = format!("{}-{driver:?}", load.name).to_lowercase();
-            let created = self.sides.iter().try_for_each(|side| side.create_topic(&topic));
+            let created = self
+                .sides
+                .iter()
+                .try_for_each(|side| side.create_partitions(&topic, load.partitions));
             let outcome = created.and_then(|()| {
                 self.measure((load.title, driver, &topic), rate, |drivers, route, rate| {
                     drivers.window(route, &Load { rate, ..*load }, window_ms)
@@ -288,6 +301,33 @@ impl Run<'_> {
             }
             self.delete(&topic);
         }
+    }
+
+    fn one_core(&mut self) -> Done {
+        self.sides.iter().try_for_each(one_core::confine)?;
+        let mut values = [Vec::new(), Vec::new()];
+        for side in (0..self.extent.rounds).flat_map(fairness::order) {
+            let rate = one_core::highest_rate(&self.sides[side], self.extent.is_trial)?;
+            println!("One core, {}: {rate:.0} records/s", SIDES[side].name());
+            values[side].push(rate);
+        }
+        self.comparison.notes.push(format!(
+            "One core: the broker and loadgen each have one core, and `loadgen search` finds the \
+             highest rate of the default load with `{}`, to within 25%. It gives 0 if it confirms \
+             no rate.",
+            one_core::OBJECTIVE
+        ));
+        let (load, driver) = ("One core".to_owned(), Some(Driver::Loadgen.name()));
+        let (is_comparable, is_level) = (true, true);
+        self.comparison.rows.push(Row {
+            load,
+            driver,
+            metric: HIGHEST_RATE,
+            is_comparable,
+            is_level,
+            values,
+        });
+        Ok(())
     }
 
     fn reads(&mut self, reads: &[&Read]) {

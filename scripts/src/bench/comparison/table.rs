@@ -27,12 +27,13 @@ impl Row {
         self.values.each_ref().map(|values| Spread::of(values))
     }
 
-    /// The side with the lower values, unless the difference is within the noise.
+    /// The side with the better values, unless the difference is within the noise.
     fn better_side(&self) -> Option<usize> {
         let spreads = self.spreads();
         let better = usize::from(spreads[1].median < spreads[0].median);
         let differs = spreads[1 - better].median > spreads[better].median * DIFFERENCE_MIN
             && spreads[1 - better].median >= MEDIAN_MIN;
+        let better = if self.metric.is_lower_better() { better } else { 1 - better };
         (self.is_comparable && differs && !spreads[0].overlaps(spreads[1])).then_some(better)
     }
 
@@ -198,8 +199,8 @@ impl Comparison {
         let rows = self.by_metric().into_iter().flat_map(|(_, rows)| rows).map(|row| {
             json!({
                 "load": row.load, "driver": row.driver, "metric": row.metric.name,
-                "unit": row.metric.unit, "lower_is_better": true, "comparable": row.is_comparable,
-                "values": row.values,
+                "unit": row.metric.unit, "lower_is_better": row.metric.is_lower_better(),
+                "comparable": row.is_comparable,                "values": row.values,
             })
         });
         let notes = self.failures.iter().chain(&self.notes).chain(&self.caveats);
@@ -241,6 +242,13 @@ mod tests {
             compared([low, high], false, true).json("", "", "")["rows"][0]["comparable"],
             false
         );
+    }
+
+    #[test]
+    fn a_higher_rate_is_better() {
+        let mut row = compared([[4.0; 3], [2.0; 3]], true, true).rows.remove(0);
+        row.metric.unit = "records/s";
+        assert_eq!(row.verdict(), "2.0 times better");
     }
 
     #[test]

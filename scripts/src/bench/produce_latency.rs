@@ -1,0 +1,50 @@
+//! Compares the produce latency of the default load with the floor that the machine's disk sets.
+
+use crate::bench::measure::{loadgen_result, number, with_weir};
+use crate::bench::spread::Spread;
+use crate::support::steps::{self, Done, program, top};
+
+const LOAD: &str = "--rate 100000 --partitions 12 --warmup 2s --duration 5s";
+const PERCENTILES: [&str; 3] = ["p50", "p90", "p99"];
+
+fn floor() -> Result<Vec<f64>, String> {
+    let dir = top().join("target");
+    let text = steps::output(&program("sync_floor").to_string_lossy(), &[&dir.to_string_lossy()])?;
+    let parse = |word: &str| word.parse().map_err(|_| format!("sync_floor printed {text}"));
+    text.split_whitespace().map(parse).collect()
+}
+
+fn weir() -> Result<Vec<f64>, String> {
+    let mut latencies = Vec::new();
+    with_weir(&[], |address, pid, home| {
+        let result = loadgen_result(LOAD, address, pid, &home.join("result"))?;
+        for name in PERCENTILES {
+            latencies.push(number(&result, &format!("/latency/produce/{name}_ms"))?);
+        }
+        Ok(())
+    })?;
+    Ok(latencies)
+}
+
+pub(crate) fn run(rounds: usize) -> Done {
+    println!("produce latency in ms (p50, p90, p99) of Weir and of the floor; {LOAD}");
+    let mut all = Vec::new();
+    for round in 0..rounds.max(1) {
+        let mut sides = [Vec::new(), Vec::new()];
+        for side in [round % 2, 1 - round % 2] {
+            sides[side] = [weir, floor][side]()?;
+        }
+        println!("  round {}: {:.2?}, {:.2?}", round + 1, sides[0], sides[1]);
+        all.push(sides);
+    }
+    println!("| Percentile | Weir (ms) | Floor (ms) | Ratio |\n|---|---|---|---|");
+    for (at, name) in PERCENTILES.iter().enumerate() {
+        let of = |value: &dyn Fn(f64, f64) -> f64| {
+            let values = all.iter().map(|[weir, floor]| value(weir[at], floor[at]));
+            Spread::of(&values.collect::<Vec<_>>())
+        };
+        let (weir, floor) = (of(&|weir, _| weir), of(&|_, floor| floor));
+        println!("| {name} | {weir} | {floor} | {} |", of(&|weir, floor| weir / floor));
+    }
+    Ok(())
+}
