@@ -19,7 +19,7 @@ impl Log {
         let begun = self.begin_background_sync().await;
         let ended = self.end_flush(begun.as_ref().map(drop).map_err(Clone::clone));
         let ended = match begun {
-            Ok(Some((file, written))) => self.finish_background_sync(&file, written).await,
+            Ok(Some((file, written))) => self.finish_background_sync(file, written).await,
             _ => ended,
         };
         drop(reading);
@@ -58,11 +58,13 @@ impl Log {
 
     async fn finish_background_sync(
         &self,
-        file: &OpenFile,
+        file: Rc<OpenFile>,
         written: Reached,
     ) -> Result<(), StorageError> {
         assert_eq!(self.background_sync.get(), BackgroundSync::Running, "it was begun");
-        let synced = self.fdatasync(written.segment, file).await;
+        let synced = self.fdatasync(written.segment, &file).await;
+        // The flush that is running may wait for a descriptor.
+        drop(file);
         let next = if synced.is_ok() { BackgroundSync::Idle } else { BackgroundSync::Failed };
         self.background_sync.set(next);
         self.idle.notify();
