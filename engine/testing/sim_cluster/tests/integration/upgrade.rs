@@ -182,7 +182,7 @@ async fn check_everything() {
 }
 
 /// Returns how many starts were interrupted before the broker was ready.
-fn upgrade(seed: u64, files: &Files) -> u64 {
+fn upgrade(seed: u64, files: &Files, moves_groups: bool) -> u64 {
     const LONG: Duration = Duration::from_secs(60);
     let (shards, forms_cluster) = (1 + (seed / 2 % 2) as usize, seed % 2 == 1);
     let mut undisturbed = Upgrade::new(seed, files.clone());
@@ -213,8 +213,10 @@ fn upgrade(seed: u64, files: &Files) -> u64 {
         };
         upgrade.run(upgrade.broker, rename(dir.clone(), "/data/away".into()));
         upgrade.start(shards, forms_cluster, LONG);
-        assert_eq!(upgrade.is_ready.get(), !forms_cluster, "{:?}", upgrade.failure.borrow());
-        if !forms_cluster {
+        // A cluster cannot be formed before the groups are in their new partitions.
+        let starts = !(forms_cluster && moves_groups);
+        assert_eq!(upgrade.is_ready.get(), starts, "{:?}", upgrade.failure.borrow());
+        if starts {
             upgrade.run(upgrade.client, check_no_group_is_empty());
         }
         upgrade.world.kill(upgrade.broker);
@@ -239,7 +241,8 @@ fn the_data_of_every_release_survives_interrupted_upgrades() {
     for (release, seeds) in [("7b6f476", 60), ("919a7f9", 6), ("e4b4a877", 6)] {
         let files = unpack(release);
         let add = |sum: &mut u64, interrupted: &u64| *sum += interrupted;
-        let (interrupted, enough) = run_seeds("cluster", seeds, |seed| upgrade(seed, &files), add);
+        let run = |seed| upgrade(seed, &files, release != "e4b4a877");
+        let (interrupted, enough) = run_seeds("cluster", seeds, run, add);
         assert!(!enough || interrupted >= seeds, "{release}: {interrupted} interruptions");
     }
 }
