@@ -62,7 +62,7 @@ async fn round(path: &Path, socket: &Socket) -> io::Result<()> {
         direct.write_at(&mut vec![piece.disk_range(0..PIECE_BYTES)], position, false).await?;
     }
     let direct = File::open(path, OpenOptions { direct: true, ..OpenOptions::default() })?;
-    let (cached, expected) = (CachedFile::open(path)?, crc32c::checksum(piece.bytes()));
+    let (cached, expected) = (CachedFile::open(path, true)?, crc32c::checksum(piece.bytes()));
     let check: Check = Arc::new(move |bytes| crc32c::checksum(bytes) == expected);
     let mut pool = ChunkPool::of_huge_pages(PIECE_BYTES, 2, 2);
     for (way, name) in WAYS {

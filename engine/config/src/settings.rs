@@ -613,7 +613,7 @@ settings! {
 
     ["Connections and requests"]
     "max.connections" = "2147483647", Int("N", 1, INT_MAX),
-    "Maximum number of connections to the broker, capped at half of the open file limit. \
+    "Maximum number of connections to the broker, capped below half of the open file limit. \
      Additional connections wait, except on the inter-broker listener of a broker with several \
      listeners.";
     "max.connections.per.ip" = "2147483647", Int("N", 0, INT_MAX),

@@ -36,6 +36,9 @@ pub struct CachedFile {
     /// The generation to which `verified` belongs.
     generation: Cell<u64>,
     expires_at: Cell<Nanos>,
+    /// Whether all other reads of the file bypass the page cache. Otherwise they could reload an
+    /// evicted page unnoticed, so nothing counts as verified.
+    is_only_reader: bool,
 }
 
 struct Shared {
@@ -103,11 +106,13 @@ fn is_resident(fd: RawFd, range: &Range<u64>) -> bool {
 }
 
 impl CachedFile {
-    /// Opens `path`.
+    /// Opens `path`. `others_are_direct` says whether its other descriptors ask for direct I/O.
     ///
     /// # Errors
     /// As open(2).
-    pub fn open(path: &Path) -> io::Result<Self> {
+    pub fn open(path: &Path, others_are_direct: bool) -> io::Result<Self> {
+        let direct = OpenOptions { direct: true, ..OpenOptions::default() };
+        let is_only_reader = others_are_direct && File::open(path, direct)?.is_direct();
         let file = File::open(path, OpenOptions::default())?;
         if file.descriptor().is_some() {
             // SAFETY: the descriptor is open, and the call takes only numbers.
@@ -115,7 +120,7 @@ impl CachedFile {
         }
         let shared = Arc::new(Shared { file, generation: AtomicU64::new(0) });
         let (verified, generation, expires_at) = Default::default();
-        Ok(Self { shared, verified, generation, expires_at })
+        Ok(Self { shared, verified, generation, expires_at, is_only_reader })
     }
 
     /// As [`File::read_at`].
@@ -150,6 +155,9 @@ impl CachedFile {
     /// Records that the caller has just read and verified these bytes.
     pub fn mark_verified(&self, mut range: Range<u64>) {
         assert!(!range.is_empty(), "a verified range has bytes");
+        if !self.is_only_reader {
+            return;
+        }
         if !self.is_current() || self.verified.borrow().len() >= RANGES_MAX {
             self.verified.borrow_mut().clear();
             self.generation.set(self.shared.generation.fetch_add(1, SeqCst) + 1);

@@ -156,7 +156,7 @@ fn a_socket_that_moved_to_another_event_loop_stops_waking_the_first_and_can_move
 async fn verified_file(dir: &fs::TemporaryDir) -> (CachedFile, Vec<u8>, FileRange) {
     let bytes: Vec<u8> = (0..24_000_000u32).map(|n| (n % 251) as u8).collect();
     std::fs::write(dir.path().join("file"), &bytes).unwrap();
-    let file = CachedFile::open(&dir.path().join("file")).unwrap();
+    let file = CachedFile::open(&dir.path().join("file"), true).unwrap();
     let (positions, expected) = (100..23_999_000, bytes[100..23_999_000].to_vec());
     let copy = expected.clone();
     let check: Check = std::sync::Arc::new(move |read| read == copy);

@@ -298,7 +298,7 @@ impl LogDir {
     pub fn keep_open(&self, files: usize) {
         assert!(files > 0, "logs write through files");
         self.files.set_max(files);
-        self.loans_max.set(files / 4);
+        self.loans_max.set(files / 16);
         while self.files.held() > files && self.close_oldest() {}
     }
 

@@ -16,7 +16,7 @@ use crate::log::recovery::{Walk, Walked, walk_into};
 use crate::log::retention::{START_FILE, decode_start};
 use crate::log::segment::{Header, LogSegment};
 use crate::log::segment_files::SegmentFiles;
-use crate::log::truncate::cut_files;
+use crate::log::truncate::{KeptSegment, cut_files};
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{LeaderEpoch, LogSettings, Offset, TopicPartition};
 use runtime::buffer::ChunkWriter;
@@ -271,7 +271,8 @@ async fn finish_cut(
             return Err(StorageError::Corrupt { path, position: 0, what });
         }
     }
-    cut_files(dir, home.direct, &gone, is_kept.then_some((path.as_path(), place.position))).await
+    let kept = KeptSegment { path: &path, end: place.position, last_block_if_sent: None };
+    cut_files(dir, home.direct, &gone, is_kept.then_some(kept)).await
 }
 
 /// What a small file beside the segments says.

@@ -296,7 +296,8 @@ impl Log {
             return Ok(file);
         }
         let path = self.state.borrow().segments[index].log_path(&self.dir());
-        let file = CachedFile::open(&path).map_err(|error| StorageError::of(&path, "open", &error));
+        let file = CachedFile::open(&path, self.home().direct);
+        let file = file.map_err(|error| StorageError::of(&path, "open", &error));
         let file = OpenFile::new(file?, place);
         let kept = self.home().may_keep_open(self).then(|| Rc::clone(&file));
         self.state.borrow_mut().segments[index].cached_file = kept;

@@ -13,6 +13,7 @@ use crate::log::log::{Log, Reached, block_floor, new_history, open_file};
 use crate::log::segment::LogSegment;
 use model::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use model::{Offset, RecordBatch};
+use runtime::buffer::ChunkWriter;
 use runtime::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -86,11 +87,14 @@ impl Log {
         for segment in gone {
             segment.retire_slabs(&self.home().cache);
         }
-        let (path, is_kept) = {
+        let (path, was_sent) = {
             let state = self.state.borrow();
-            (state.segments[state.written.segment].log_path(&self.dir()), place.position > 0)
+            let active = &state.segments[state.written.segment];
+            (active.log_path(&self.dir()), active.page_cache_end > place.position)
         };
-        let kept = is_kept.then_some((path.as_path(), place.position));
+        let last_block_if_sent = was_sent.then_some(last_block.as_slice());
+        let kept = KeptSegment { path: &path, end: place.position, last_block_if_sent };
+        let kept = (place.position > 0).then_some(kept);
         cut_files(&self.dir(), self.home().direct, &paths, kept).await?;
         let mut state = self.state.borrow_mut();
         let index = state.written.segment;
@@ -234,6 +238,14 @@ impl Log {
     }
 }
 
+/// The segment in which a truncated log ends.
+pub(crate) struct KeptSegment<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) end: u32,
+    /// The bytes of its last block, if a socket may still reference that page.
+    pub(crate) last_block_if_sent: Option<&'a [u8]>,
+}
+
 /// Cuts the files of a log: removes these segments, the last one first, and leaves so many bytes of the one that is
 /// kept. All of it is durable then. A power cut at any step leaves a log, perhaps a longer one, and nothing that knows
 /// more than it: without a journal no start would finish the cut.
@@ -241,12 +253,12 @@ pub(crate) async fn cut_files(
     dir: &Path,
     direct: bool,
     gone: &[PathBuf],
-    kept: Option<(&Path, u32)>,
+    kept: Option<KeptSegment<'_>>,
 ) -> Result<(), StorageError> {
     for name in DERIVED_FILES {
         remove(&dir.join(name))?;
     }
-    if let Some((path, _)) = kept {
+    if let Some(KeptSegment { path, .. }) = &kept {
         remove(&path.with_extension("idx"))?;
     }
     sync_names(dir).await?;
@@ -256,8 +268,18 @@ pub(crate) async fn cut_files(
         // Else this one could come back, and one before it not.
         sync_names(dir).await?;
     }
-    if let Some((path, end)) = kept {
+    if let Some(KeptSegment { path, end, last_block_if_sent }) = kept {
         let file = open_file(path, direct, false)?;
+        if let Some(bytes) = last_block_if_sent {
+            // ftruncate(2) zeroes the rest of the page in place, perhaps only a base offset, which no
+            // CRC covers. A direct write takes the page out of the page cache first.
+            assert_eq!(bytes.len(), (end - block_floor(end)) as usize, "the block is unchanged");
+            let mut block = ChunkWriter::with_capacity(DISK_BLOCK_BYTES);
+            block.append(bytes);
+            let mut pieces = vec![block.disk_range(0..DISK_BLOCK_BYTES)];
+            let written = file.write_at(&mut pieces, block_floor(end).into(), false).await;
+            written.map_err(|error| StorageError::of(path, "write", &error))?;
+        }
         let cut = file.set_len(u64::from(end));
         cut.map_err(|error| StorageError::of(path, "truncate", &error))?;
         let synced = file.sync(false).await;

@@ -11,7 +11,7 @@ use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::simulated::Disk;
 use runtime::socket::{Listener, Socket};
 use runtime::world::World;
-use runtime::{both, fs};
+use runtime::{Io, Runtime, both, fs};
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -42,23 +42,26 @@ async fn flush(log: &Log) {
     }
 }
 
-/// Runs a test with a log of two segments, of which nothing is in the tail cache.
+/// A log of two segments, of which nothing is in the tail cache.
+async fn reopened_log(dir: &Path, direct: bool) -> Rc<Log> {
+    fs::create_dir_all(&dir.join("partitions")).unwrap();
+    let home = LogDir::new(dir, direct, &TailCache::new(1 << 20), None, Arc::default());
+    let log = Log::create(&home, ID, SETTINGS).unwrap();
+    for number in 0..BATCHES {
+        append(&log, if number < 30 { 1 } else { 2 });
+        flush(&log).await;
+    }
+    log.close().await.unwrap();
+    drop(log);
+    Log::open(&home, ID, SETTINGS, &PartitionNotes::default()).await.unwrap().0
+}
+
+/// Runs a test with such a log on a simulated machine.
 fn with_log(seed: u64, test: impl AsyncFnOnce(&Log, &Disk) + 'static) {
     let (mut world, disk, is_done) = (World::new(seed), Disk::default(), Rc::new(Cell::new(false)));
     let (machine, done) = (world.add_machine(IP.into(), disk.clone()), Rc::clone(&is_done));
     world.start(machine, move || async move {
-        fs::create_dir_all(Path::new("/d/partitions")).unwrap();
-        let home =
-            LogDir::new(Path::new("/d"), true, &TailCache::new(1 << 20), None, Arc::default());
-        let log = Log::create(&home, ID, SETTINGS).unwrap();
-        for number in 0..BATCHES {
-            append(&log, if number < 30 { 1 } else { 2 });
-            flush(&log).await;
-        }
-        log.close().await.unwrap();
-        drop(log);
-        let (log, _) = Log::open(&home, ID, SETTINGS, &PartitionNotes::default()).await.unwrap();
-        test(&log, &disk).await;
+        test(&*reopened_log(Path::new("/d"), true).await, &disk).await;
         done.set(true);
     });
     world.run_for(Duration::from_secs(60));
@@ -67,8 +70,17 @@ fn with_log(seed: u64, test: impl AsyncFnOnce(&Log, &Disk) + 'static) {
 
 /// What a peer receives of a range, and whether the send succeeded.
 async fn sent(range: &FileRange) -> (Vec<u8>, bool) {
-    let address = SocketAddr::new(IP.into(), 9092);
-    let listener = Listener::bind(address, false).unwrap();
+    sent_on(SocketAddr::new(IP.into(), 9092), range, async || ()).await
+}
+
+/// The same on any address. `meanwhile` runs after the peer has received its first bytes.
+async fn sent_on(
+    on: SocketAddr,
+    range: &FileRange,
+    meanwhile: impl AsyncFnOnce(),
+) -> (Vec<u8>, bool) {
+    let listener = Listener::bind(on, false).unwrap();
+    let (address, mut meanwhile) = (listener.local_address().unwrap(), Some(meanwhile));
     let (server, client) = both(listener.accept(), Socket::connect(address)).await;
     let send = async move { server.unwrap().send_file(range).await.is_ok() };
     let receive = async {
@@ -79,6 +91,9 @@ async fn sent(range: &FileRange) -> (Vec<u8>, bool) {
             match client.receive(&mut buffer, 0).await {
                 Ok(bytes @ 1..) => all.extend_from_slice(&buffer.take(bytes)),
                 _ => return all,
+            }
+            if let Some(meanwhile) = meanwhile.take() {
+                meanwhile().await;
             }
         }
     };
@@ -135,11 +150,9 @@ fn every_start_and_end_gives_exactly_its_records_despite_evictions() {
             for _ in 0..3 {
                 assert_eq!(consume(log, from, below).await, Vec::from_iter(from..below));
             }
-            assert!(
-                disk.spliced_bytes() > if seed % 4 == 0 { 1_000_000 } else { 0 },
-                "{}",
-                disk.spliced_bytes()
-            );
+            let one_pass = (below - from) as u64 * 10_072;
+            let spliced = disk.spliced_bytes();
+            assert!(spliced > if seed % 4 == 0 { one_pass } else { 0 }, "{spliced}");
         });
     }
 }
@@ -203,12 +216,41 @@ fn a_range_of_a_deleted_segment_is_still_sent_whole() {
 #[test]
 fn responses_that_nobody_reads_hold_a_bounded_number_of_files() {
     with_log(1, async |log, _| {
-        log.home().keep_open(8);
+        log.home().keep_open(32);
         let held = [range_at(log, 0).await, range_at(log, 16).await];
         let mut out = Vec::new();
         let read = log.read_zero_copy(Offset(0), FETCH_BYTES, log.log_end(), &mut out).await;
         assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
         drop(held);
         range_at(log, 0).await;
+    });
+}
+
+/// Runs a test with a log on the real file system of the build directory.
+fn with_real_log(direct: bool, test: impl AsyncFnOnce(&Log)) {
+    let dir = fs::TemporaryDir::new(Path::new(env!("CARGO_TARGET_TMPDIR")), "zero-copy").unwrap();
+    let body = async { test(&*reopened_log(dir.path(), direct).await).await };
+    Runtime::new(Io::Epoll).unwrap().block_on(body).unwrap();
+}
+
+#[test]
+fn a_truncation_does_not_change_the_pages_that_a_socket_references() {
+    with_real_log(true, async |log| {
+        let range = range_at(log, 0).await;
+        let expected = range.read().await.unwrap();
+        let truncate = async || assert_eq!(log.truncate(Offset(14)).await.unwrap(), Offset(14));
+        let (bytes, _) = sent_on((Ipv4Addr::LOCALHOST, 0).into(), &range, truncate).await;
+        assert!(bytes.len() >= 14 * 10_072 && expected.starts_with(&bytes));
+    });
+}
+
+#[test]
+fn without_direct_io_every_fetch_verifies_its_records() {
+    with_real_log(false, async |log| {
+        for _ in 0..2 {
+            let mut out = Vec::new();
+            let read = log.read_zero_copy(Offset(0), FETCH_BYTES, log.log_end(), &mut out).await;
+            assert!(read.unwrap().file.is_none() && valid_batches(&out[0]).len() == 16);
+        }
     });
 }

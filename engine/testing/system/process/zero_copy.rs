@@ -4,6 +4,8 @@ use crate::monitoring::{page, sum};
 use crate::produce_consume::text;
 use crate::three_nodes::ThreeNodes;
 use crate::tiered_broker::{TieredBroker, until};
+use model::Compression;
+use model::record_batch::BatchBuilder;
 use testkit::seccomp::Filter;
 
 const SPLICED: &str = "weir_io_spliced_bytes_total";
@@ -18,8 +20,16 @@ fn lines() -> String {
 fn second_read(settings: &str) -> [f64; 2] {
     let mut broker = TieredBroker::start(|_| format!("{SMALL_CACHE} {settings}"));
     broker.create("t", "segment.bytes=3000000").unwrap();
-    let (at, lines) = (&broker.process.address, lines());
-    text(at, "produce t", &lines);
+    let lines = lines();
+    // The size of the batches that `weir produce` forms depends on the timing.
+    for values in Vec::from_iter(lines.lines()).chunks(100) {
+        let mut builder = BatchBuilder::default();
+        let now = runtime::clock::unix_ms();
+        builder.begin(now);
+        values.iter().for_each(|value| builder.push(now, None, Some(value.as_bytes()), &[]));
+        assert_eq!(broker.client.produce("t", -1, builder.finish(Compression::None)).unwrap().0, 0);
+    }
+    let at = &broker.process.address;
     assert!(text(at, "consume t", "") == lines);
     let before = [SPLICED, COPIED].map(|name| broker.metric(name));
     assert!(text(at, "consume t", "") == lines);
