@@ -66,7 +66,7 @@ async fn round(path: &Path, socket: &Socket) -> io::Result<()> {
     let check: Check = Arc::new(move |bytes| crc32c::checksum(bytes) == expected);
     let mut pool = ChunkPool::of_huge_pages(PIECE_BYTES, 2, 2);
     for (way, name) in WAYS {
-        let before = cpu_s();
+        let (before, mut is_evicted) = (cpu_s(), false);
         for position in positions() {
             let (range, into) = (position..position + PIECE_BYTES as u64, pool.take_or_grow());
             let (read, buffer) = match way {
@@ -83,14 +83,17 @@ async fn round(path: &Path, socket: &Socket) -> io::Result<()> {
             match way {
                 Way::Direct => socket.send(&mut vec![buffer.share(0..PIECE_BYTES)]).await?,
                 Way::Memory => socket.send(&mut vec![piece.share(0..PIECE_BYTES)]).await?,
-                Way::Cold | Way::Warm => {
-                    let evicted = || io::Error::other("the page cache does not keep 1 GiB");
-                    socket.send_file(&cached.lend(range, &check).ok_or_else(evicted)?).await?;
-                }
+                Way::Cold | Way::Warm => match cached.lend(range, &check) {
+                    Some(range) => socket.send_file(&range).await?,
+                    None => is_evicted = true,
+                },
             }
             pool.retire(buffer);
         }
-        println!("{:6.2} CPU s per GiB  {name}", cpu_s() - before);
+        match is_evicted {
+            true => println!("     - the kernel evicted pages  {name}"),
+            false => println!("{:6.2} CPU s per GiB  {name}", cpu_s() - before),
+        }
     }
     fs::remove_file(path)
 }
