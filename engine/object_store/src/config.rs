@@ -17,6 +17,8 @@ pub(crate) const ENDPOINT: &str = "weir.remote.storage.endpoint";
 pub(crate) const REGION: &str = "weir.remote.storage.region";
 const PATH_STYLE: &str = "weir.remote.storage.path.style";
 pub(crate) const CA_FILE: &str = "weir.remote.storage.ca.file";
+pub(crate) const ENCRYPTION: &str = "weir.remote.storage.server.side.encryption";
+const KMS_KEY: &str = "weir.remote.storage.kms.key.id";
 
 /// Where the object store is and how to authenticate. `Debug` shows only the location.
 #[derive(Clone)]
@@ -39,6 +41,8 @@ pub(crate) struct S3Config {
     pub(crate) credentials: Source,
     /// Trusts the CA file. Without one, the truststore of the system applies.
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// The headers with which every PUT asks for server-side encryption.
+    pub(crate) encryption: Vec<(&'static str, String)>,
 }
 
 impl StoreConfig {
@@ -74,6 +78,12 @@ impl StoreConfig {
         Ok(Some(Self(location)))
     }
 
+    /// A store in a local directory.
+    #[must_use]
+    pub fn of_directory(path: PathBuf) -> Self {
+        Self(Location::Directory(path))
+    }
+
     /// The URL of the store, for logs.
     #[must_use]
     pub fn location(&self) -> String {
@@ -93,7 +103,9 @@ impl fmt::Debug for StoreConfig {
 }
 
 fn directory(path: &str, get: Lookup<'_>) -> Result<PathBuf, String> {
-    let mut for_s3 = [ENDPOINT, REGION, PATH_STYLE, CA_FILE].into_iter().chain(KEY_SETTINGS);
+    let mut for_s3 = [ENDPOINT, REGION, PATH_STYLE, CA_FILE, ENCRYPTION, KMS_KEY]
+        .into_iter()
+        .chain(KEY_SETTINGS);
     let has_source = get(CREDENTIALS).is_some_and(|source| !source.eq_ignore_ascii_case("auto"));
     if let Some(name) =
         for_s3.find(|name| get(name).is_some()).or(has_source.then_some(CREDENTIALS))
@@ -152,7 +164,30 @@ fn s3_config(rest: &str, get: Lookup<'_>, env: Lookup<'_>) -> Result<S3Config, S
         ));
     }
     let tls = get(CA_FILE).map(trusting).transpose()?;
-    Ok(S3Config { bucket, prefix, endpoint, is_path_style, region, credentials, tls })
+    let encryption = encryption(get)?;
+    Ok(S3Config { bucket, prefix, endpoint, is_path_style, region, credentials, tls, encryption })
+}
+
+fn encryption(get: Lookup<'_>) -> Result<Vec<(&'static str, String)>, String> {
+    let known = |value: String| {
+        let mut all = ["AES256", "aws:kms", "aws:kms:dsse"].into_iter();
+        all.find(|known| known.eq_ignore_ascii_case(&value)).ok_or_else(|| {
+            format!("{ENCRYPTION}: the value is not supported; use AES256, aws:kms or aws:kms:dsse")
+        })
+    };
+    let algorithm = get(ENCRYPTION).map(known).transpose()?;
+    let mut headers =
+        Vec::from_iter(algorithm.map(|name| ("x-amz-server-side-encryption", name.to_owned())));
+    if let Some(key) = get(KMS_KEY) {
+        if !algorithm.is_some_and(|name| name.starts_with("aws:kms")) {
+            return Err(format!("{KMS_KEY} needs {ENCRYPTION}=aws:kms; set it, or remove the key"));
+        }
+        if !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("{KMS_KEY}: the value is not valid; use the key's ID or ARN"));
+        }
+        headers.push(("x-amz-server-side-encryption-aws-kms-key-id", key));
+    }
+    Ok(headers)
 }
 
 fn region(get: Lookup<'_>, env: Lookup<'_>) -> Result<String, String> {

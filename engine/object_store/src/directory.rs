@@ -120,7 +120,7 @@ impl Directory {
             "the directory {} does not exist; create or mount it, or correct weir.remote.storage.url",
             self.root.display()
         );
-        Err(Failure::lasting(ErrorKind::Denied, reason))
+        Err(Failure { is_location_missing: true, ..Failure::lasting(ErrorKind::Denied, reason) })
     }
 
     fn absent(&self) -> Failure {

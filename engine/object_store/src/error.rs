@@ -25,6 +25,8 @@ pub enum ErrorKind {
 pub struct StoreError {
     /// What the caller can conclude.
     pub kind: ErrorKind,
+    /// The bucket or the directory does not exist.
+    pub is_location_missing: bool,
     message: String,
 }
 
@@ -45,11 +47,18 @@ pub(crate) struct Failure {
     pub(crate) is_transient: bool,
     /// The HTTP status with which the store rejected the request.
     pub(crate) status: Option<u16>,
+    pub(crate) is_location_missing: bool,
 }
 
 impl Failure {
     pub(crate) fn lasting(kind: ErrorKind, reason: impl Into<String>) -> Self {
-        Self { kind, reason: reason.into(), is_transient: false, status: None }
+        Self {
+            kind,
+            reason: reason.into(),
+            is_transient: false,
+            status: None,
+            is_location_missing: false,
+        }
     }
 
     pub(crate) fn transient(reason: impl Into<String>) -> Self {
@@ -69,7 +78,12 @@ impl Failure {
     }
 
     pub(crate) fn during(self, verb: &str, key: &str) -> StoreError {
-        StoreError { kind: self.kind, message: format!("cannot {verb} {key:?}: {}", self.reason) }
+        let Self { kind, is_location_missing, .. } = self;
+        StoreError {
+            kind,
+            is_location_missing,
+            message: format!("cannot {verb} {key:?}: {}", self.reason),
+        }
     }
 }
 

@@ -35,8 +35,14 @@ pub(crate) async fn run(backend: &Backend, directory: &str) -> Result<(), Failur
 async fn check(backend: &Backend, [key, raced, summed]: &[String; 3]) -> Result<(), Failure> {
     let first = backend.swap(key, b"first", None).await?;
     expect_conflict(swap_patiently(backend, key, b"again", None).await, "ignores If-None-Match")?;
-    let second =
-        swap_patiently(backend, key, b"second", Some(&first)).await.map_err(inconclusive)?;
+    let second = match (swap_patiently(backend, key, b"second", Some(&first)).await, &backend.kind)
+    {
+        (Err(Failure { status: Some(400 | 412), .. }), Kind::S3(s3)) => {
+            s3.probe_unquoted(key, b"second", &first).await
+        }
+        (result, _) => result,
+    };
+    let second = second.map_err(inconclusive)?;
     expect_conflict(
         swap_patiently(backend, key, b"stale", Some(&first)).await,
         "ignores If-Match",

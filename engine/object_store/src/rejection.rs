@@ -34,6 +34,10 @@ impl Rejection {
         Self { status: 200, code: as_name(code).unwrap_or_default().to_owned(), region: None }
     }
 
+    pub(crate) fn is_access_denied(&self) -> bool {
+        self.code == "AccessDenied"
+    }
+
     /// Whether new credentials of the same role may be accepted.
     pub(crate) fn blames_credentials(&self) -> bool {
         let codes = [
@@ -62,7 +66,11 @@ impl Rejection {
                 None => Failure::transient(response),
             },
         };
-        Failure { status: Some(self.status), ..failure }
+        Failure {
+            status: Some(self.status),
+            is_location_missing: self.code == "NoSuchBucket",
+            ..failure
+        }
     }
 
     /// Returns `None` if the operator need not act because the error may pass.

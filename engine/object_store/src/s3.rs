@@ -1,7 +1,7 @@
 //! The S3 operations: signed requests, retries, and the checks of every response.
 
 use crate::checksum::{self, CRC32C_HEADER, MD5_HEADER};
-use crate::config::S3Config;
+use crate::config::{ENCRYPTION, S3Config};
 use crate::counters::{Counters, Operation};
 use crate::credentials::Credentials;
 use crate::error::{ErrorKind, Failure};
@@ -122,6 +122,9 @@ impl S3 {
     ) -> Result<Version, Failure> {
         let checksum = checksum::header_of(body, self.store.enforces_crc32c.load(Relaxed)).await;
         let condition = match expected {
+            Some(version) if self.store.unquotes_etags.load(Relaxed) => {
+                ("if-match", version.0.trim_matches('"').to_owned())
+            }
             Some(version) => ("if-match", version.0.clone()),
             None => ("if-none-match", "*".to_owned()),
         };
@@ -136,6 +139,20 @@ impl S3 {
             failure => failure,
         });
         self.counters.on_request(Operation::Swap, written)
+    }
+
+    /// Swaps with an ETag without its quotes, which is the only form that Ceph RGW and DigitalOcean
+    /// Spaces accept. All later swaps use that form if this one succeeds.
+    pub(crate) async fn probe_unquoted(
+        &self,
+        key: &str,
+        bytes: &[u8],
+        expected: &Version,
+    ) -> Result<Version, Failure> {
+        let unquoted = Version(expected.0.trim_matches('"').to_owned());
+        let version = self.swap(key, &[SharedBytes::copy_of(bytes)], Some(&unquoted)).await?;
+        self.store.unquotes_etags.store(true, Relaxed);
+        Ok(version)
     }
 
     /// Uploads to `key` with a wrong and a correct CRC-32C, and remembers if only the latter succeeds.
@@ -264,6 +281,9 @@ impl S3 {
             "UNSIGNED-PAYLOAD".to_owned()
         };
         let mut headers = call.headers.clone();
+        if call.method == "PUT" {
+            headers.extend(self.config.encryption.iter().cloned());
+        }
         headers.push(("host", endpoint.authority()));
         headers.push((PAYLOAD_HEADER, payload));
         headers.push((DATE_HEADER, signing::timestamp(clock::unix_ms())));
@@ -287,6 +307,10 @@ impl S3 {
             let reason =
                 "the store took the bucket for a key; check weir.remote.storage.path.style";
             return Err(Failure::lasting(ErrorKind::Denied, reason));
+        }
+        if call.method == "PUT" && rejection.is_access_denied() {
+            failure.reason +=
+                &format!(", and check whether the bucket's policy requires {ENCRYPTION}");
         }
         failure.is_transient |=
             rejection.blames_credentials() && self.credentials.on_rejected(&key);

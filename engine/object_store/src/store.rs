@@ -19,6 +19,8 @@ pub struct Store {
     pub(crate) tls: Result<Arc<ClientConfig>, String>,
     /// Whether the probe has seen the store reject a wrong CRC-32C.
     pub(crate) enforces_crc32c: AtomicBool,
+    /// Whether the probe has seen that the store accepts `If-Match` only without quotes.
+    pub(crate) unquotes_etags: AtomicBool,
     /// One bit for each lock of a directory that this process holds.
     pub(crate) held_locks: AtomicU64,
 }
@@ -39,6 +41,7 @@ impl Store {
             counters: Arc::default(),
             tls,
             enforces_crc32c: AtomicBool::new(false),
+            unquotes_etags: AtomicBool::new(false),
             held_locks: AtomicU64::new(0),
         })
     }

@@ -142,9 +142,15 @@ pub(super) fn check_condition(
     received: &Received,
 ) -> Result<(), Reply> {
     let state = store.state.borrow();
+    if state.needs_encryption && received.headers.get("x-amz-server-side-encryption").is_none() {
+        return Err(Reply::error(403, "AccessDenied"));
+    }
     let current = state.objects.get(key).map(|object| object.etag.as_str());
     let holds = match (received.headers.get("if-match"), current) {
         (Some(_), None) => return Err(Reply::error(404, "NoSuchKey")),
+        (Some(expected), Some(current)) if state.needs_unquoted_etags => {
+            expected == current.trim_matches('"')
+        }
         (Some(expected), Some(current)) => expected == current,
         (None, current) => received.headers.get("if-none-match").and(current).is_none(),
     };

@@ -54,6 +54,8 @@ pub(super) struct State {
     pub(super) objects: BTreeMap<String, Object>,
     pub(super) page_keys: Option<usize>,
     pub(super) connections: u64,
+    pub(super) needs_unquoted_etags: bool,
+    pub(super) needs_encryption: bool,
     log: VecDeque<Request>,
     counts: BTreeMap<Operation, u64>,
 }
@@ -114,6 +116,16 @@ impl FakeStore {
     /// Limits a page of a listing to this number of entries instead of 1,000.
     pub fn set_page_keys(&self, keys: usize) {
         self.state.borrow_mut().page_keys = Some(keys.max(1));
+    }
+
+    /// Makes `If-Match` fail with a quoted ETag, as Ceph RGW does.
+    pub fn require_unquoted_etags(&self) {
+        self.state.borrow_mut().needs_unquoted_etags = true;
+    }
+
+    /// Denies each PUT that does not ask for server-side encryption, as a bucket policy can.
+    pub fn require_encryption(&self) {
+        self.state.borrow_mut().needs_encryption = true;
     }
 
     /// Installs the function that chooses the fault of each request. The function may inspect and

@@ -254,3 +254,31 @@ fn uploads_use_crc32c_only_where_it_is_enforced_and_requests_are_counted() {
         }
     });
 }
+
+#[test]
+fn the_probe_finds_a_store_that_needs_unquoted_etags() {
+    simulate(async |store, bucket| {
+        store.require_unquoted_etags();
+        bucket.probe("probe/").await.unwrap();
+        let first = bucket.swap("key", b"1", None).await.unwrap();
+        bucket.swap("key", b"2", Some(&first)).await.unwrap();
+        assert!(bucket.swap("key", b"3", Some(&first)).await.is_err());
+    });
+}
+
+#[test]
+fn a_policy_that_requires_encryption_is_met_or_named() {
+    use super::support::{FAKE, KEYS, bucket_of};
+    simulate(async |store, plain| {
+        store.require_encryption();
+        let denied = plain.probe("probe/").await.unwrap_err().to_string();
+        assert!(denied.contains("weir.remote.storage.server.side.encryption"), "{denied}");
+        let (name, region) = (fake::BUCKET, fake::REGION);
+        let bucket = bucket_of(&format!(
+            "url=s3://{name} endpoint=http://{FAKE} region={region} {KEYS} \
+             server.side.encryption=aws:kms kms.key.id=arn:aws:kms:r:1:key/a"
+        ));
+        bucket.probe("probe/").await.unwrap();
+        bucket.put("key", &[runtime::buffer::SharedBytes::copy_of(b"1")]).await.unwrap();
+    });
+}
