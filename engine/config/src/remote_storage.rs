@@ -21,6 +21,8 @@ pub struct RemoteConfig {
     pub cache_bytes: usize,
     /// The time for which an object outlives its entry in the head, so that readers can finish.
     pub delete_delay: Duration,
+    /// The time for which the objects of a deleted topic stay.
+    pub deleted_topic_retention: Duration,
     /// The interval at which a shard looks for uploads, evictions and expired objects.
     pub task_interval: Duration,
     /// The limit on uploads, unless a dynamic value replaces it.
@@ -33,6 +35,14 @@ pub struct RemoteConfig {
     pub snapshot_interval: Duration,
     /// Whether those snapshots include SCRAM credentials.
     pub snapshots_credentials: bool,
+}
+
+impl RemoteConfig {
+    /// The interval at which brokers publish how far their uploads are, and advance the cut.
+    #[must_use]
+    pub fn cut_interval(&self) -> Duration {
+        self.snapshot_interval.min(self.upload_interval).max(self.task_interval)
+    }
 }
 
 impl Values {
@@ -58,6 +68,7 @@ impl Values {
             upload_interval: time("weir.remote.upload.interval.ms"),
             cache_bytes: self.number("weir.remote.cache.bytes") as usize,
             delete_delay: time("weir.remote.delete.delay.ms"),
+            deleted_topic_retention: time("weir.remote.deleted.topic.retention.ms"),
             task_interval: time("remote.log.manager.task.interval.ms"),
             copy_bytes_per_s: rate(REMOTE_COPY_RATE).map(i64::unsigned_abs),
             fetch_bytes_per_s: rate(REMOTE_FETCH_RATE).map(i64::unsigned_abs),

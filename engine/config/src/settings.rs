@@ -383,6 +383,11 @@ settings! {
     "Session token, if the access key is temporary.";
     "weir.remote.storage.ca.file" = "", Text("FILE"),
     "PEM file with the certificates that verify the store. If empty, the system's are used.";
+    "weir.remote.storage.server.side.encryption" = "", Text("ALGORITHM"),
+    "Server-side encryption that each upload requests: AES256, aws:kms or aws:kms:dsse. If empty, \
+     the bucket's default applies.";
+    "weir.remote.storage.kms.key.id" = "", Text("KEY"),
+    "ID or ARN of the KMS key for that encryption. If empty, the store chooses the key.";
     "remote.log.storage.system.enable" = "false", Flag,
     "Whether topics may be tiered. weir.remote.storage.url implies true, so set this only on nodes \
      that are controllers and not brokers.";
@@ -411,6 +416,9 @@ settings! {
      to fit the memory limit.";
     "weir.remote.delete.delay.ms" = "600000", Long("MS", 0, 1 << 40),
     "Time for which an expired or replaced object stays in the store, so that readers can finish.";
+    "weir.remote.deleted.topic.retention.ms" = "86400000", Long("MS", 0, 1 << 40),
+    "Time for which the objects of a deleted topic stay in the store, so that the topic can be \
+     restored.";
     "weir.remote.snapshot.interval.ms" = "300000", Long("MS", 1, 1 << 40),
     "Interval at which topics, settings, ACLs and group offsets are saved to the store for `weir \
      remote restore`.";

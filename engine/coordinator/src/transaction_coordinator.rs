@@ -32,6 +32,9 @@ pub struct Ending {
     pub transactional_id: String,
     /// What the partitions are told.
     pub marker: Marker,
+    /// When the outcome was decided, in milliseconds since the Unix epoch. Every marker gets this
+    /// timestamp, so that a restore can keep or drop the transaction as a whole.
+    pub decided_ms: i64,
     /// Which.
     pub partitions: Vec<(String, i32)>,
     /// 2 if the marker has an epoch in which the transaction wrote nothing (KIP-1228).
@@ -193,6 +196,7 @@ impl TransactionCoordinator {
                 commit: transaction.state == TransactionState::PrepareCommit,
                 coordinator_epoch: self.epoch,
             },
+            decided_ms: transaction.updated_ms,
             partitions: transaction.partitions.iter().cloned().collect(),
             transaction_version: transaction.client_version.clamp(0, 2) as i8,
             reading: self.reading,

@@ -1,8 +1,8 @@
 //! Assembles a data object from batches.
 
 use crate::{Chunk, Entry, Footer, ObjectName, Writer};
-use model::{Offset, RecordBatch, crc32c};
-use partition::{Aborted, Producers};
+use model::{BatchBuilder, LeaderEpoch, Offset, RecordBatch, crc32c};
+use partition::{Aborted, GAP_MAX, Producers};
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::random;
 use runtime::spare_chunks::SpareChunks;
@@ -10,6 +10,12 @@ use std::sync::Arc;
 
 /// A chunk exceeds this size only if its one batch does. It is the default size of a partition's fetch.
 const CHUNK_BYTES_MAX: usize = 1024 * 1024;
+
+/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records' CRC.
+#[must_use]
+pub fn header_crc(batch: RecordBatch<'_>) -> u32 {
+    crc32c::checksum(&batch.bytes()[..model::limits::BATCH_HEADER_BYTES])
+}
 
 /// The last chunk, which may still grow.
 struct OpenChunk {
@@ -87,6 +93,22 @@ impl ObjectBuilder {
             if buffer.remaining() == 0 {
                 self.close_buffer();
             }
+        }
+    }
+
+    /// Copies a batch that is in no log yet to the end, and gives it this leader epoch.
+    pub fn push_new(&mut self, batch: &[u8], epoch: LeaderEpoch) {
+        let mut bytes = batch.to_vec();
+        bytes[..8].copy_from_slice(&self.end.0.to_be_bytes());
+        bytes[12..16].copy_from_slice(&epoch.0.to_be_bytes());
+        Chunk::batches(&bytes).for_each(|batch| self.push(batch));
+    }
+
+    /// Covers the offsets up to `end` with empty batches.
+    pub fn fill_to(&mut self, end: Offset, epoch: LeaderEpoch) {
+        let mut builder = BatchBuilder::default();
+        while self.end < end {
+            self.push_new(builder.gap(end.since(self.end).min(GAP_MAX) as i32), epoch);
         }
     }
 

@@ -21,6 +21,8 @@ pub struct CompactionPolicy {
     pub local_start: Offset,
     /// The base offset of its active segment. Only `lag_ms_max` makes an object from there on cleanable.
     pub active_base: Offset,
+    /// A restore may abort transactions from this offset on, so their records must replace no others.
+    pub settled_end: Offset,
 }
 
 impl Head {
@@ -43,7 +45,7 @@ impl Head {
         let is_cleanable = |entry: &&Entry| {
             let is_closed = entry.base() < policy.active_base.max(policy.local_start);
             let is_old = policy.lag_ms_min <= 0 || age_ms(entry) >= policy.lag_ms_min;
-            is_old && (is_closed || is_late(entry))
+            is_old && (is_closed || is_late(entry)) && entry.end <= policy.settled_end
         };
         let from = self.dirty_start();
         let (clean, dirty) = self.entries.split_at(self.entries.partition_point(|e| e.end <= from));
@@ -94,6 +96,7 @@ mod tests {
         grace_ms: 0,
         local_start: Offset(30),
         active_base: Offset(40),
+        settled_end: Offset(40),
     };
 
     fn entry(base: i64, end: i64, data_bytes: u64) -> Entry {
@@ -122,6 +125,7 @@ mod tests {
         let lags = |lag_ms_min, lag_ms_max| CompactionPolicy { lag_ms_min, lag_ms_max, ..POLICY };
         assert_eq!(due(&head(20), POLICY), Some(40));
         assert_eq!(due(&head(30), POLICY), None);
+        assert_eq!(due(&head(0), CompactionPolicy { settled_end: Offset(39), ..POLICY }), Some(30));
         assert_eq!(due(&head(30), lags(0, 1_000)), None);
         assert_eq!(due(&head(30), lags(0, 999)), Some(40));
         assert_eq!(due(&head(0), lags(2_000, i64::MAX)), Some(30));

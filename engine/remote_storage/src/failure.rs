@@ -18,10 +18,23 @@ pub enum Failure {
     Fenced(Fenced),
     /// The bucket and the local log do not continue each other.
     Mismatch(String),
+    /// The location lacks the identity that this cluster has recorded, or has another one.
+    Foreign(String),
     /// The local log failed.
     Local(String),
     /// The partition has closed or changed its role.
     Ended,
+}
+
+impl Failure {
+    /// Whether the store has answered, and the object is missing or corrupt.
+    #[must_use]
+    pub fn is_lost_object(&self) -> bool {
+        match self {
+            Self::Store(error) => error.kind == object_store::ErrorKind::NotFound,
+            other => matches!(other, Self::Corrupt(_)),
+        }
+    }
 }
 
 impl From<StoreError> for Failure {
@@ -58,7 +71,7 @@ impl fmt::Display for Failure {
                  with a cloned log directory",
             ),
             Self::Fenced(Fenced::Deleted) => out.write_str("the bucket marks the topic as deleted"),
-            Self::Mismatch(why) | Self::Local(why) => out.write_str(why),
+            Self::Mismatch(why) | Self::Foreign(why) | Self::Local(why) => out.write_str(why),
             Self::Ended => out.write_str("the partition has closed or changed its leader"),
         }
     }

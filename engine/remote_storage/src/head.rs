@@ -59,7 +59,8 @@ pub struct Entry {
 pub struct Head {
     /// The last writer that claimed it.
     pub writer: Writer,
-    /// Increases with each swap, because a store gives equal bytes equal ETags.
+    /// Increases with each swap, because a store gives equal bytes equal ETags. It starts at the
+    /// time in milliseconds, so that a head also follows a lost predecessor.
     pub sequence: u64,
     /// The topic has been deleted. A head itself is never deleted.
     pub is_closed: bool,
@@ -196,6 +197,20 @@ impl Head {
             self.epochs.clear();
             self.aborted.clear();
         }
+    }
+
+    /// Removes the objects that end after `end`, and what the head knows of their offsets.
+    pub fn truncate(&mut self, end: Offset) {
+        if end >= self.end {
+            return;
+        }
+        self.entries.retain(|entry| entry.end <= end);
+        let Some(end) = self.entries.last().map(|last| last.end) else {
+            return self.start_at(self.start);
+        };
+        (self.end, self.last_header_crc, self.cleaned_to) = (end, 0, self.cleaned_to.min(end));
+        self.epochs.retain(|(_, start)| *start < end);
+        self.aborted.retain(|aborted| aborted.first < end);
     }
 
     /// Adds an object that begins at `end`, with the leader epochs of its batches.

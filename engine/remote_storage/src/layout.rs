@@ -89,19 +89,43 @@ impl Layout {
         format!("{}/owner", self.directory)
     }
 
+    /// The key of the `Identity`.
+    #[must_use]
+    pub fn identity(&self) -> String {
+        format!("{}/identity", self.directory)
+    }
+
+    /// The prefix of the objects from which the cut of a restore follows.
+    #[must_use]
+    pub fn cut_prefix(&self) -> String {
+        format!("{}/cut/", self.directory)
+    }
+
+    /// The prefix of the descriptions of deleted topics whose objects are still kept.
+    #[must_use]
+    pub fn trash_prefix(&self) -> String {
+        format!("{}/trash/", self.directory)
+    }
+
+    /// The key of the description of such a topic.
+    #[must_use]
+    pub fn trash(&self, topic: TopicId) -> String {
+        format!("{}{topic}", self.trash_prefix())
+    }
+
     /// The prefix of the snapshots of topics, ACLs and group offsets.
     #[must_use]
     pub fn state_prefix(&self) -> String {
         format!("{}/state/", self.directory)
     }
 
-    /// The prefix of the markers of deleted topics.
+    /// The prefix of the markers of purged topics.
     #[must_use]
     pub fn deleted_prefix(&self) -> String {
         format!("{}/deleted/", self.directory)
     }
 
-    /// The marker of a topic that was deleted on this day since the Unix epoch.
+    /// The marker of a topic that was purged on this day since the Unix epoch.
     #[must_use]
     pub fn deleted(&self, topic: TopicId, day: i64) -> String {
         format!("{}{topic}.{day}", self.deleted_prefix())

@@ -3,12 +3,15 @@
 //! In: bytes from the object store, and facts about a log. Out: keys, bytes, decisions, and verified
 //! heads, footers and chunks. Never: a local log, or an assertion on bytes from the store.
 //!
-//! Only `objects` and `snapshot_slot` send requests, and only they and `cache` read the clock.
+//! `cut`, `cut_point` and `commit_history` decide which transactions a restore keeps.
 #![forbid(unsafe_code)]
 
 pub mod builder;
 pub mod cache;
+pub mod commit_history;
 mod compaction;
+pub mod cut;
+pub mod cut_point;
 mod encoding;
 pub mod failure;
 mod head;
@@ -16,6 +19,7 @@ mod layout;
 mod object;
 pub mod objects;
 mod owner;
+pub mod rebuild;
 pub mod snapshot_format;
 pub mod snapshot_slot;
 #[cfg(test)]
@@ -26,4 +30,4 @@ pub use encoding::{Decoder, Encoder};
 pub use head::{Entry, Fenced, Head, Writer};
 pub use layout::{Layout, ObjectName, PartitionKey};
 pub use object::{Chunk, Footer};
-pub use owner::Owner;
+pub use owner::{Identity, Owner};

@@ -6,7 +6,7 @@ use crate::layout::ObjectName;
 use model::{Offset, RecordBatch, crc32c};
 use partition::Aborted;
 
-const MAGIC: &[u8; 8] = b"WEIRFOOT";
+pub(crate) const MAGIC: &[u8; 8] = b"WEIRFOOT";
 
 /// Whole batches, as consumers receive them: the unit of downloading, verifying and caching.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,16 @@ impl Chunk {
         bytes.len() == self.bytes as usize && crc32c::checksum(bytes) == self.crc
     }
 
+    /// Whether the batches in these bytes ascend, and end where the chunk does.
+    #[must_use]
+    pub fn is_covered_by(&self, bytes: &[u8]) -> bool {
+        let follow = |next: Offset, batch: RecordBatch<'_>| {
+            let last = batch.last_offset();
+            (next..self.end).contains(&last).then(|| last.plus(1))
+        };
+        Self::batches(bytes).try_fold(self.base, follow) == Some(self.end)
+    }
+
     /// The batches in a chunk's bytes.
     pub fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
         std::iter::from_fn(move || {
@@ -68,9 +78,20 @@ impl Footer {
     /// Returns `None` unless the bytes are the intact footer of this entry.
     #[must_use]
     pub fn decode(bytes: &[u8], entry: &Entry) -> Option<Self> {
+        let footer = Self::decode_of(bytes, entry.name)?;
+        (footer.extent() == Some((entry.end, entry.data_bytes))).then_some(footer)
+    }
+
+    /// The end offset and the size of the chunks.
+    pub(crate) fn extent(&self) -> Option<(Offset, u64)> {
+        self.chunks.last().map(|last| (last.end, last.position + u64::from(last.bytes)))
+    }
+
+    /// Returns `None` unless the bytes are an intact footer of the object with this name.
+    pub(crate) fn decode_of(bytes: &[u8], expected: ObjectName) -> Option<Self> {
         let mut from = Decoder::new(MAGIC, bytes)?;
-        let name = ObjectName::decode(&mut from)?;
-        let (mut base, mut position) = (entry.base(), 0);
+        let name = ObjectName::decode(&mut from).filter(|name| *name == expected)?;
+        let (mut base, mut position) = (name.base, 0);
         let chunks = from.list(|from| {
             let end = from.offset().filter(|end| *end > base)?;
             let (bytes, crc, max_timestamp) = (from.u32()?, from.u32()?, from.i64()?);
@@ -79,8 +100,7 @@ impl Footer {
             Some(chunk)
         })?;
         let aborted = from.aborted()?;
-        let fits = (name, base, position) == (entry.name, entry.end, entry.data_bytes);
-        from.finish(Self { chunks, aborted }).filter(|_| fits)
+        from.finish(Self { chunks, aborted })
     }
 
     /// The index of the first chunk that ends after this offset.

@@ -1,13 +1,16 @@
 //! Reads and writes the objects of one cluster, and verifies everything that it reads.
 
 use crate::failure::Failure;
-use crate::{Chunk, Entry, Fenced, Footer, Head, Layout, Owner, Writer};
-use model::{Offset, TopicPartition};
+use crate::{Chunk, Entry, Fenced, Footer, Head, Identity, Layout, ObjectName, Owner, Writer};
+use model::{Offset, RecordBatch, TopicId, TopicPartition};
 use object_store::{Bucket, Version};
 use partition::Producers;
-use runtime::Slice;
 use runtime::buffer::SharedBytes;
+use runtime::{Slice, clock};
 use std::rc::Rc;
+
+/// A scan downloads this many chunks with one request.
+const SCAN_CHUNKS: usize = 4;
 
 /// A cluster's directory in the bucket, as one thread uses it.
 pub struct Archive {
@@ -19,6 +22,8 @@ pub struct Archive {
     pub generation: u32,
     /// Another cluster owns the directory, so this one may only read.
     pub is_fenced: bool,
+    /// In a rehearsal: the source's store, which has the objects of earlier generations. It is only read.
+    pub source: Option<Rc<Bucket>>,
 }
 
 /// A head as the store had it. Without a version it is `Head::absent`.
@@ -41,26 +46,50 @@ pub async fn read_owner(
 }
 
 impl Archive {
-    /// Finds the directory of a cluster, and creates its `owner` on first use.
-    pub async fn open(bucket: Rc<Bucket>, cluster_id: &str) -> Result<Self, Failure> {
-        let own = match read_owner(&bucket, cluster_id).await? {
-            Some((owner, _)) => owner,
-            None => {
-                let id = || cluster_id.to_owned();
-                let new = Owner { home: id(), cluster_id: id(), generation: 0 };
-                match bucket.swap(&Layout::of(cluster_id).owner(), &new.encode(), None).await {
-                    Ok(_) => new,
-                    // Another shard or broker may have been first.
-                    Err(error) => read_owner(&bucket, cluster_id).await?.ok_or(error)?.0,
-                }
-            }
-        };
+    /// Creates the directory of a cluster, unless it exists.
+    pub async fn create(bucket: Rc<Bucket>, cluster_id: &str) -> Result<Self, Failure> {
+        if let Some(archive) = Self::open(Rc::clone(&bucket), cluster_id).await? {
+            return Ok(archive);
+        }
+        let (layout, id) = (Layout::of(cluster_id), || cluster_id.to_owned());
+        let owner = Owner { home: id(), cluster_id: id(), generation: 0 };
+        match bucket.swap(&layout.owner(), &owner.encode(), None).await {
+            Ok(_) => Ok(Self { bucket, layout, generation: 0, is_fenced: false, source: None }),
+            // Another broker may have been first.
+            Err(error) => Ok(Self::open(bucket, cluster_id).await?.ok_or(error)?),
+        }
+    }
+
+    /// Finds the directory of a cluster. Returns `None` if it has no `owner`.
+    pub async fn open(bucket: Rc<Bucket>, cluster_id: &str) -> Result<Option<Self>, Failure> {
+        let Some((own, _)) = read_owner(&bucket, cluster_id).await? else { return Ok(None) };
         let current = match own.home == cluster_id {
             true => Some(own.clone()),
             false => read_owner(&bucket, &own.home).await?.map(|(owner, _)| owner),
         };
         let is_fenced = current.is_none_or(|current| current.cluster_id != cluster_id);
-        Ok(Self { bucket, layout: Layout::of(&own.home), generation: own.generation, is_fenced })
+        let (layout, generation) = (Layout::of(&own.home), own.generation);
+        Ok(Some(Self { bucket, layout, generation, is_fenced, source: None }))
+    }
+
+    /// Reads the identity. Directories of data format 6 may have none yet.
+    pub async fn identity(&self) -> Result<Option<Identity>, Failure> {
+        let key = self.layout.identity();
+        let Some((bytes, _)) = self.bucket.get(&key).await? else { return Ok(None) };
+        Ok(Some(Identity::decode(&bytes).ok_or(Failure::Corrupt(key))?))
+    }
+
+    /// Gives the directory an identity unless it has one, and returns the one that it has then.
+    pub async fn create_identity(&self, id: TopicId) -> Result<Identity, Failure> {
+        let identity = Identity { id, created_ms: clock::unix_ms() };
+        match self.bucket.swap(&self.layout.identity(), &identity.encode(), None).await {
+            Ok(_) => Ok(identity),
+            Err(error) => Ok(self.identity().await?.ok_or(error)?),
+        }
+    }
+
+    fn bucket_of(&self, name: ObjectName) -> &Bucket {
+        self.source.as_ref().filter(|_| name.generation < self.generation).unwrap_or(&self.bucket)
     }
 
     /// Reads a partition's head.
@@ -86,7 +115,11 @@ impl Archive {
             return Err(Failure::Fenced(Fenced::Restored));
         }
         before.head.admits(writer).map_err(Failure::Fenced)?;
-        let head = Head { writer, sequence: before.head.sequence + 1, ..next };
+        let sequence = match before.head.sequence {
+            0 => clock::unix_ms().max(1).unsigned_abs(),
+            sequence => sequence + 1,
+        };
+        let head = Head { writer, sequence, ..next };
         if !head.is_consistent() {
             return Err(Failure::Local(
                 "the objects of the new head are not contiguous".to_owned(),
@@ -97,8 +130,13 @@ impl Archive {
         Ok(StoredHead { head: Rc::new(head), version: Some(version) })
     }
 
-    async fn range(&self, key: &str, from: u64, bytes: u32) -> Result<SharedBytes, Failure> {
-        let parts = self.bucket.get_parts(key, from, &[bytes as usize]).await?;
+    pub(crate) async fn range(
+        &self,
+        (key, name): (&str, ObjectName),
+        from: u64,
+        bytes: u32,
+    ) -> Result<SharedBytes, Failure> {
+        let parts = self.bucket_of(name).get_parts(key, from, &[bytes as usize]).await?;
         parts.into_iter().next().ok_or_else(|| Failure::Corrupt(key.to_owned()))
     }
 
@@ -106,14 +144,61 @@ impl Archive {
     pub async fn footer(&self, id: TopicPartition, entry: &Entry) -> Result<Footer, Failure> {
         let key = self.layout.object(id, entry.name);
         let from = entry.data_bytes + u64::from(entry.snapshot_bytes);
-        let bytes = self.range(&key, from, entry.footer_bytes).await?;
+        let bytes = self.range((&key, entry.name), from, entry.footer_bytes).await?;
         Footer::decode(&bytes, entry).ok_or(Failure::Corrupt(key))
+    }
+
+    /// Reads a whole object with one request. Returns its footer, and the unverified bytes of its chunks.
+    pub async fn whole(
+        &self,
+        id: TopicPartition,
+        entry: &Entry,
+    ) -> Result<(Footer, SharedBytes), Failure> {
+        let key = self.layout.object(id, entry.name);
+        let lengths =
+            [entry.data_bytes as usize, entry.snapshot_bytes as usize, entry.footer_bytes as usize];
+        match &self.bucket_of(entry.name).get_parts(&key, 0, &lengths).await?[..] {
+            [data, _, footer] => Footer::decode(footer, entry).map(|footer| (footer, data.clone())),
+            _ => None,
+        }
+        .ok_or(Failure::Corrupt(key))
+    }
+
+    /// Visits the batches of an object in order, until `visit` returns false. Returns the footer.
+    pub async fn scan(
+        &self,
+        id: TopicPartition,
+        entry: &Entry,
+        mut visit: impl FnMut(RecordBatch<'_>) -> bool,
+    ) -> Result<Footer, Failure> {
+        let footer = self.footer(id, entry).await?;
+        for chunks in footer.chunks.chunks(SCAN_CHUNKS) {
+            let parts = self.covering_chunks(id, entry, chunks).await?;
+            if !parts.iter().flat_map(|part| Chunk::batches(part)).all(&mut visit) {
+                break;
+            }
+        }
+        Ok(footer)
+    }
+
+    /// Downloads consecutive chunks, and checks that their batches cover their offsets.
+    pub async fn covering_chunks(
+        &self,
+        id: TopicPartition,
+        entry: &Entry,
+        chunks: &[Chunk],
+    ) -> Result<Vec<SharedBytes>, Failure> {
+        let corrupt = || Failure::Corrupt(self.layout.object(id, entry.name));
+        let checked = |(chunk, bytes): (&Chunk, Result<SharedBytes, Failure>)| {
+            Some(bytes?).filter(|bytes| chunk.is_covered_by(bytes)).ok_or_else(corrupt)
+        };
+        chunks.iter().zip(self.chunks(id, entry, chunks).await?).map(checked).collect()
     }
 
     /// Reads the producer state as of an object's end.
     pub async fn producers(&self, id: TopicPartition, entry: &Entry) -> Result<Producers, Failure> {
         let key = self.layout.object(id, entry.name);
-        let bytes = self.range(&key, entry.data_bytes, entry.snapshot_bytes).await?;
+        let bytes = self.range((&key, entry.name), entry.data_bytes, entry.snapshot_bytes).await?;
         let is_at_end = |(_, end): &(Producers, Offset)| *end == entry.end;
         Ok(Producers::decode(&bytes).filter(is_at_end).ok_or(Failure::Corrupt(key))?.0)
     }
@@ -128,7 +213,8 @@ impl Archive {
         let Some(first) = chunks.first() else { return Ok(Vec::new()) };
         let key = self.layout.object(id, entry.name);
         let lengths: Vec<usize> = chunks.iter().map(|chunk| chunk.bytes as usize).collect();
-        let parts = self.bucket.get_parts_reusing(&key, first.position, &lengths).await?;
+        let parts =
+            self.bucket_of(entry.name).get_parts_reusing(&key, first.position, &lengths).await?;
         let (mut verified, mut slice) = (Vec::new(), Slice::begin());
         for (chunk, bytes) in chunks.iter().zip(parts) {
             let is_intact = chunk.matches(&bytes);

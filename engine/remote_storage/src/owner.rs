@@ -1,8 +1,10 @@
-//! The object that says which cluster may write to a directory of the bucket.
+//! The objects that say which cluster may write to a directory of the bucket.
 
 use crate::encoding::{Decoder, Encoder};
+use model::TopicId;
 
 const MAGIC: &[u8; 8] = b"WEIROWNR";
+const IDENTITY_MAGIC: &[u8; 8] = b"WEIRIDNT";
 
 /// The content of an `owner` object.
 ///
@@ -35,5 +37,40 @@ impl Owner {
         let (home, cluster_id) = (text()?, text()?);
         let generation = from.u32()?;
         from.finish(Self { home, cluster_id, generation })
+    }
+}
+
+/// The content of an `identity` object. The cluster records the id too, so it notices another
+/// location, and a second cluster with the same cluster id notices that the directory is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// A random id, which a restore keeps.
+    pub id: TopicId,
+    /// When it was created, in milliseconds since the Unix epoch. This is the first cut.
+    pub created_ms: i64,
+}
+
+impl Identity {
+    /// A new random id.
+    #[must_use]
+    pub fn random_id() -> TopicId {
+        let half = || u128::from(runtime::random::seed());
+        TopicId::from_random((half() << 64 | half()).to_be_bytes())
+    }
+
+    /// The bytes of the object.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Encoder::new(IDENTITY_MAGIC);
+        out.bytes(&self.id.0).i64(self.created_ms);
+        out.finish()
+    }
+
+    /// Returns `None` for a corrupt object.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut from = Decoder::new(IDENTITY_MAGIC, bytes)?;
+        let (id, created_ms) = (TopicId(from.bytes()?.try_into().ok()?), from.i64()?);
+        from.finish(Self { id, created_ms })
     }
 }

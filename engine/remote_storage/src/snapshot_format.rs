@@ -97,6 +97,17 @@ pub struct TopicEntry {
 }
 
 impl TopicEntry {
+    /// Describes a topic of the metadata.
+    pub fn of(topic: &metadata::image::TopicImage) -> Self {
+        Self {
+            id: topic.id.to_string(),
+            name: topic.name.to_string(),
+            partitions: topic.count(),
+            is_tiered: topic.tiering.is_enabled,
+            settings: topic.settings.clone(),
+        }
+    }
+
     /// Returns `None` if the id or the name is invalid.
     pub fn topic(&self) -> Option<Topic> {
         let (id, name) = (TopicId::parse(&self.id)?, TopicName::new(&self.name)?);
@@ -162,6 +173,13 @@ impl std::fmt::Display for Unreadable {
 pub fn put_entry(content: &mut Vec<u8>, entry: &impl Serialize) {
     serde_json::to_writer(&mut *content, entry).expect("every key of an entry is a string");
     content.push(b'\n');
+}
+
+/// The content of a snapshot with these entries.
+pub fn content_of<T: Serialize>(entries: impl IntoIterator<Item = T>) -> Vec<u8> {
+    let mut content = Vec::new();
+    entries.into_iter().for_each(|entry| put_entry(&mut content, &entry));
+    content
 }
 
 /// Parses the content of a snapshot.

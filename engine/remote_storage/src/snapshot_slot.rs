@@ -26,6 +26,17 @@ pub fn offsets_key(layout: &Layout, id: TopicPartition) -> String {
     format!("{}offsets-{id}", layout.state_prefix())
 }
 
+/// Reads the header, the entries and the version of an object in the format of a snapshot.
+pub async fn read_entries<T: serde::de::DeserializeOwned>(
+    bucket: &Bucket,
+    key: &str,
+) -> Result<Option<(Header, Vec<T>, Version)>, Failure> {
+    let Some((bytes, version)) = bucket.get(key).await? else { return Ok(None) };
+    let read = format::decode(&bytes)
+        .and_then(|(header, content)| Ok(Some((header, format::entries(content)?, version))));
+    read.map_err(|_| Failure::Corrupt(key.to_owned()))
+}
+
 /// What the object was when this writer last read or wrote it.
 struct Known {
     header: Header,

@@ -276,7 +276,7 @@ impl<'a> Partitions<'a> {
     /// Ends a transaction in these partitions, as an operator asks; or the coordinator, if that may be another broker.
     pub(crate) async fn mark(
         self,
-        marker: Marker,
+        marker: (Marker, i64),
         transaction_version: i8,
         partitions: Vec<TopicPartition>,
     ) -> Vec<Result<(), ErrorCode>> {

@@ -23,8 +23,12 @@ const SPARE_MAX: usize = 4;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Asks for the end of a partition (ListOffsets).
 const LATEST: i64 = -1;
+const EARLIEST_LOCAL: i64 = -4;
+/// The replica id of a consumer, and Kafka's id for debugging, which followers answer too.
+const CONSUMER: i32 = -1;
+pub(crate) const ANY_REPLICA: i32 = -2;
 /// Versions that name topics, as every broker of a cluster speaks them.
-const LIST_OFFSETS_VERSION: i16 = 7;
+const LIST_OFFSETS_VERSION: i16 = 8;
 const PRODUCE_VERSION: i16 = 9;
 /// What is there at once.
 const FETCH_LIMITS: FetchLimits = FetchLimits {
@@ -158,15 +162,33 @@ pub(crate) async fn end_of(
     broker: BrokerId,
     id: TopicPartition,
 ) -> Result<i64, ErrorCode> {
+    list_offset(shard, broker, id, (CONSUMER, LATEST)).await
+}
+
+/// The local log start offset of a broker's replica, which may be a follower.
+///
+/// # Errors
+/// It has no replica, or does not answer.
+pub(crate) async fn local_start_of(
+    shard: &Shard,
+    broker: BrokerId,
+    id: TopicPartition,
+) -> Result<i64, ErrorCode> {
+    list_offset(shard, broker, id, (ANY_REPLICA, EARLIEST_LOCAL)).await
+}
+
+async fn list_offset(
+    shard: &Shard,
+    broker: BrokerId,
+    id: TopicPartition,
+    (replica_id, timestamp): (i32, i64),
+) -> Result<i64, ErrorCode> {
     let image = shard.image();
     let topic = image.by_id.get(&id.topic_id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let latest = ListOffsetsPartition {
-        partition_index: id.partition.0,
-        timestamp: LATEST,
-        ..Default::default()
-    };
+    let latest =
+        ListOffsetsPartition { partition_index: id.partition.0, timestamp, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions: vec![latest] }];
-    let request = ListOffsetsRequest { topics, ..Default::default() };
+    let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
     let answer: Result<ListOffsetsResponse, _> =
         ask(shard, broker, &request, LIST_OFFSETS_VERSION).await;
     let answer = answer.map_err(|_| ErrorCode::LeaderNotAvailable)?;

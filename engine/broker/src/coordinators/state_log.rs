@@ -421,7 +421,7 @@ impl<M: Machine> StateLog<M> {
     pub(crate) async fn mark(
         self: &Rc<Self>,
         shard: &Rc<Shard>,
-        marker: Marker,
+        (marker, decided_ms): (Marker, i64),
         writer: Writer,
     ) -> Result<(), ErrorCode> {
         // A state that cannot be read now will find the marker in the log.
@@ -430,8 +430,10 @@ impl<M: Machine> StateLog<M> {
             // Another state may follow from the log by now, and would not hear of it.
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let (end, failures) =
-            (self.hosted.append_marker(shard, &marker, writer)?, self.hosted.failures());
+        let (end, failures) = (
+            self.hosted.append_marker(shard, (&marker, decided_ms), writer)?,
+            self.hosted.failures(),
+        );
         if loaded {
             self.step(shard, |_, machine, _| machine.on_marker(marker))?;
         }

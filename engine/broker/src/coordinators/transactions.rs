@@ -195,7 +195,7 @@ async fn mark_all(
     };
     let mut left = Vec::new();
     for ((_, partition), result) in
-        known.into_iter().zip(mark(shard, ending.marker, ids, writer).await)
+        known.into_iter().zip(mark(shard, (ending.marker, ending.decided_ms), ids, writer).await)
     {
         match result {
             Ok(()) => {}
@@ -229,6 +229,7 @@ async fn mark_at(
         topics: topics.into_iter().map(topic).collect(),
         coordinator_epoch: marker.coordinator_epoch,
         transaction_version: ending.transaction_version,
+        decided_ms: ending.decided_ms,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
     let answer: Result<WriteTxnMarkersResponse, String> =
@@ -252,10 +253,11 @@ fn is_marked(error: ErrorCode) -> bool {
     )
 }
 
-/// Writes a marker to partitions, wherever they are; the results in the same order, once durable.
+/// Writes a marker with the time of its decision to partitions on any shard. Returns the results in
+/// the same order, once they are durable.
 pub(crate) async fn mark(
     shard: &Rc<Shard>,
-    marker: Marker,
+    marker: (Marker, i64),
     partitions: Vec<TopicPartition>,
     writer: Writer,
 ) -> Vec<Result<(), ErrorCode>> {
@@ -282,7 +284,7 @@ pub(crate) async fn mark(
 
 async fn mark_here(
     shard: Rc<Shard>,
-    marker: Marker,
+    marker: (Marker, i64),
     partitions: Vec<TopicPartition>,
     writer: Writer,
 ) -> Vec<(TopicPartition, Result<(), ErrorCode>)> {
@@ -297,7 +299,7 @@ async fn mark_here(
             results.push((id, Err(shard.why_absent(id))));
             continue;
         };
-        match hosted.append_marker(&shard, &marker, writer) {
+        match hosted.append_marker(&shard, (&marker.0, marker.1), writer) {
             Ok(end) => begun.push((id, hosted.failures(), hosted, end)),
             Err(error) => results.push((id, Err(error))),
         }

@@ -322,6 +322,16 @@ pub const METRICS: &[Metric] = &[
         "Replicas whose tiering is paused, by the store, an open transaction, fencing, or a \
          mismatch between the bucket and the log.",
     ),
+    gauge(
+        "weir_remote_snapshot_lag_seconds",
+        "",
+        "Time for which this broker has failed to upload a snapshot of the metadata or of offsets.",
+    ),
+    gauge(
+        "weir_remote_cut_age_seconds",
+        "",
+        "Age of the stored cut. A restore keeps at least the transactions up to that time.",
+    ),
     gauge("weir_remote_stored_bytes", "", "Size of the led partitions' objects in the bucket."),
     gauge("weir_remote_cache_bytes", "", "Memory of cached and downloading remote records."),
     counter("weir_remote_corrupt_objects_total", "", "Reads that found a corrupt object."),

@@ -62,6 +62,16 @@ impl HostedPartition {
         self.log.delete_below(start).await
     }
 
+    /// Writes the log start offset to the file `remote`, unless that exists.
+    pub(crate) async fn record_start(&self) -> Result<(), StorageError> {
+        let _turn = self.tier.lock().await;
+        let recorded = self.tier.recorded.get();
+        if recorded.start.is_none() || recorded.is_start_missing {
+            self.tier.store_start(&self.log, self.log_start()).await?;
+        }
+        Ok(())
+    }
+
     /// Deletes the local records below `end`, which the bucket has. The log start offset stays, so that
     /// neither followers nor consumers notice.
     pub(crate) async fn evict(&self, end: Offset) -> Result<(), StorageError> {

@@ -3,9 +3,8 @@
 use crate::partitions::hosted_partition::{Host, HostedPartition, Role};
 use crate::partitions::producer_state::ProducerState;
 use crate::partitions::rejected_batches::Refusals;
-use crate::partitions::remote_log::Tier;
+use crate::partitions::remote_log::{Recorded, Tier};
 use metadata::effective_config::Flushing;
-use model::Offset;
 use partition::{InSyncReplicas, Leader};
 use std::rc::Rc;
 use storage::Log;
@@ -16,7 +15,7 @@ pub(crate) struct PartitionHandover {
     leader: Leader,
     producers: ProducerState,
     /// The arguments of `Tier::new`. The next shard reads the head again.
-    tier: (bool, Option<Offset>),
+    tier: (bool, Recorded),
     refusals: Refusals,
     role: Role,
     in_sync: Option<InSyncReplicas>,
@@ -55,7 +54,7 @@ impl HostedPartition {
             name: self.name.clone(),
             leader: self.leader.borrow().clone(),
             producers: self.producers.hand_over(),
-            tier: (self.tier.has_store, self.tier.start()),
+            tier: (self.tier.has_store, self.tier.recorded.get()),
             refusals: self.refusals.hand_over(),
             role: self.role(),
             in_sync: self.in_sync.take(),

@@ -402,11 +402,12 @@ impl HostedPartition {
         self.append_synced(host, batch, epoch).map(drop)
     }
 
-    /// Appends the marker that ends a transaction here. Returns where the log ends then.
+    /// Appends the marker that ends a transaction here, stamped with the time of the decision.
+    /// Returns where the log ends then.
     pub(crate) fn append_marker<H: Host>(
         self: &Rc<Self>,
         host: &Rc<H>,
-        marker: &Marker,
+        (marker, decided_ms): (&Marker, i64),
         writer: Writer,
     ) -> Result<Offset, ErrorCode> {
         self.check_writable()?;
@@ -420,7 +421,10 @@ impl HostedPartition {
             return Ok(self.log.log_end());
         }
         let mut builder = BatchBuilder::default();
-        self.append_own(host, marker.put(&mut builder, clock::unix_ms()))
+        if marker.commit {
+            self.tier.on_commit(decided_ms);
+        }
+        self.append_own(host, marker.put(&mut builder, decided_ms))
     }
 
     /// The log start offset. With tiered storage, the local log may begin later.

@@ -1,8 +1,8 @@
 //! A replica's two start offsets, and what it knows of its records in the bucket.
 //!
 //! The log start offset is where the partition begins for clients and followers. The local log may begin
-//! later, and the records between the two are in the bucket. Before the first eviction separates them,
-//! the file `remote` beside the log records the log start offset.
+//! later, and the records between the two are in the bucket. From before the first upload on, the file
+//! `remote` beside the log records the log start offset.
 
 use config::logging::warning;
 use model::{BatchBuilder, LeaderEpoch, Marker, Offset, Producer, ProducerId, RecordBatch};
@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::directory::reserve::with_reserve;
+use storage::tools::repair::TRUNCATED_FILE;
 use storage::{Log, StorageError};
 
 const FILE: &str = "remote";
@@ -50,11 +51,34 @@ pub(crate) struct LeaderState {
     pub(crate) swapped_at: Option<Nanos>,
     /// The producer state as of an offset, normally the head's end.
     pub(crate) producers: Option<(Producers, Offset)>,
-    /// Since when there have been records above the head's end.
-    pub(crate) pending_since: Option<Nanos>,
+    /// No record above the head's end was appended before this time, in milliseconds since the Unix epoch.
+    pub(crate) pending_since_ms: Option<i64>,
+    /// The cut and the head's end for which `Archive::settled_end` was last computed, and its result.
+    pub(crate) settled: Option<((i64, Offset), Offset)>,
     /// The objects that its swaps have removed from the head, with the time of their deletion.
     pub(crate) retired: VecDeque<(Nanos, ObjectName)>,
     pub(crate) sweep_at: Nanos,
+}
+
+/// What a replica knows of its log's relation to the bucket before it has read the head.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Recorded {
+    /// The log start offset in the file. Without a file it is the local one.
+    pub(crate) start: Option<Offset>,
+    /// The file is missing, so `start` is zero until the head or the leader tells.
+    pub(crate) is_start_missing: bool,
+    /// `weir repair` has truncated the log, so the bucket may be ahead of it.
+    pub(crate) is_truncated: bool,
+}
+
+/// What a leader knows of the commit markers that are not in the bucket.
+#[derive(Clone, Copy)]
+pub(crate) struct PendingCommits {
+    pub(crate) epoch: LeaderEpoch,
+    /// The log end offset when it first looked. It has appended all later batches itself.
+    pub(crate) own_from: Offset,
+    /// The earliest timestamp of the markers from this offset on, as of its last look.
+    pub(crate) earliest: (Offset, Option<i64>),
 }
 
 /// The tiering state of a replica.
@@ -62,8 +86,7 @@ pub(crate) struct LeaderState {
 pub(crate) struct Tier {
     /// Whether the broker has an object store to write to.
     pub(crate) has_store: bool,
-    /// The log start offset in the file. Without a file it is the local one.
-    start: Cell<Option<Offset>>,
+    pub(crate) recorded: Cell<Recorded>,
     changing: OnceCell<Rc<Turns<()>>>,
     head: RefCell<Option<Rc<Head>>>,
     pub(crate) leader: Cell<Option<Box<LeaderState>>>,
@@ -78,6 +101,13 @@ pub(crate) struct Tier {
     pub(crate) compared_in: Cell<Option<LeaderEpoch>>,
     /// When a follower of a compacted topic next reads how far its leader has compacted.
     pub(crate) next_head_read: Cell<Nanos>,
+    /// The base offset of a lost object that the leader can upload again from its log.
+    pub(crate) lost_object: Cell<Option<Offset>>,
+    /// Neither tier has the records just below this offset, so even a compacted topic may delete up to it.
+    pub(crate) lost_below: Cell<Offset>,
+    pub(crate) pending_commits: Cell<Option<PendingCommits>>,
+    /// The earliest timestamp of the commit markers that were appended since `pending_commits` was set.
+    pub(crate) new_commits_ms: Cell<Option<i64>>,
 }
 
 /// The content of the file. `end`, `epochs` and `markers` describe an `install`, so that recovery can
@@ -132,16 +162,8 @@ impl Stored {
                 let (gap, _) = RecordBatch::split_first(gap).expect("the builder's batch is whole");
                 log.append(gap, at, epoch)?;
             }
-            for marker in self.markers.iter().skip(log.log_end().since(self.end) as usize) {
-                log.append(
-                    marker.put(&mut builder, clock::unix_ms()),
-                    log.log_end(),
-                    self.marker_epoch,
-                )?;
-            }
-            while log.flushed().durable < log.log_end() {
-                log.flush(true).await?;
-            }
+            let appended = (log.log_end().since(self.end) as usize).min(self.markers.len());
+            abort(log, &self.markers[appended..], self.marker_epoch).await?;
         }
         log.delete_below(self.end.max(self.start).min(log.log_end())).await
     }
@@ -159,8 +181,27 @@ pub(crate) fn open_transactions(producers: &Producers, end: Offset) -> Vec<(Mark
     open.zip(0..).map(abort).collect()
 }
 
-/// Makes an empty log, which nothing else uses, continue at the head's end. `producers` is the state
-/// there. With `aborts_in`, the `open_transactions` get markers in that leader epoch.
+/// Appends these abort markers to a log that nothing else uses, durably.
+///
+/// # Errors
+/// The disk's.
+pub(crate) async fn abort(
+    log: &Log,
+    markers: &[Marker],
+    epoch: LeaderEpoch,
+) -> Result<(), StorageError> {
+    let mut builder = BatchBuilder::default();
+    for marker in markers {
+        log.append(marker.put(&mut builder, clock::unix_ms()), log.log_end(), epoch)?;
+    }
+    while log.flushed().durable < log.log_end() {
+        log.flush(true).await?;
+    }
+    Ok(())
+}
+
+/// Makes a log that nothing else uses, and that ends below the head's end, continue there. `producers`
+/// is the state there. With `aborts_in`, the `open_transactions` get markers in that leader epoch.
 ///
 /// # Errors
 /// The disk's. If the file was written, `Tier::recover` finishes the installation.
@@ -170,7 +211,7 @@ pub(crate) async fn install(
     producers: &Producers,
     aborts_in: Option<LeaderEpoch>,
 ) -> Result<(), StorageError> {
-    assert_eq!(log.log_end(), Offset::ZERO, "only an empty log starts from the bucket");
+    assert!(log.log_end() < head.end, "the bucket has every record that the log loses");
     let open = aborts_in.map(|_| open_transactions(producers, head.end)).unwrap_or_default();
     let stored = Stored {
         start: head.start,
@@ -185,19 +226,36 @@ pub(crate) async fn install(
 }
 
 impl Tier {
-    pub(crate) fn new(has_store: bool, start: Option<Offset>) -> Self {
-        Self { has_store, start: Cell::new(start), ..Self::default() }
+    pub(crate) fn new(has_store: bool, recorded: Recorded) -> Self {
+        Self { has_store, recorded: Cell::new(recorded), ..Self::default() }
     }
 
     /// Reads the file of a log that has just been opened, and finishes what a crash has interrupted.
-    /// Returns the log start offset if there is a file.
     ///
     /// # Errors
     /// The disk's. The log may then have empty batches in place of records, and must not be served.
-    pub(crate) async fn recover(log: &Log, name: &str) -> Result<Option<Offset>, StorageError> {
-        if !log.has_beside(FILE) {
-            return Ok(None);
+    pub(crate) async fn recover(
+        log: &Log,
+        name: &str,
+        is_tiered: bool,
+    ) -> Result<Recorded, StorageError> {
+        let [has_start, is_truncated] = log.has_beside([FILE, TRUNCATED_FILE]);
+        let mut recorded =
+            Recorded { is_truncated: is_truncated && is_tiered, ..Recorded::default() };
+        if is_truncated && !is_tiered {
+            log.remove_beside(TRUNCATED_FILE).await?;
         }
+        if has_start {
+            recorded.start = Self::read_start(log, name).await?;
+        }
+        // The local start alone must not count as a deletion, or the leader would delete the objects below.
+        if recorded.start.is_none() && is_tiered && log.log_start() > Offset::ZERO {
+            (recorded.start, recorded.is_start_missing) = (Some(Offset::ZERO), true);
+        }
+        Ok(recorded)
+    }
+
+    async fn read_start(log: &Log, name: &str) -> Result<Option<Offset>, StorageError> {
         let Some(bytes) = log.load_beside(FILE).await? else { return Ok(None) };
         let Some(mut stored) = Stored::decode(&bytes) else {
             warning!(
@@ -217,12 +275,12 @@ impl Tier {
 
     /// The log start offset, if it is recorded apart from the local one.
     pub(crate) fn start(&self) -> Option<Offset> {
-        self.start.get()
+        self.recorded.get().start
     }
 
     /// Serializes evictions and deletions, either of which could otherwise record a stale start.
     pub(super) async fn lock(&self) -> Option<Turn<()>> {
-        if !self.has_store && self.start.get().is_none() {
+        if !self.has_store && self.start().is_none() {
             return None;
         }
         let turn = self.changing.get_or_init(Rc::default).take(());
@@ -233,8 +291,27 @@ impl Tier {
     /// Records the log start offset durably. The caller holds the lock, and the log is durable up to it.
     pub(super) async fn store_start(&self, log: &Log, start: Offset) -> Result<(), StorageError> {
         Stored { start, ..Stored::default() }.write(log).await?;
-        self.start.set(Some(start));
+        self.recorded.set(Recorded {
+            start: Some(start),
+            is_start_missing: false,
+            ..self.recorded.get()
+        });
         Ok(())
+    }
+
+    /// Notes that the log no longer depends on the bucket's records for what `weir repair` has removed.
+    pub(crate) async fn forget_truncation(&self, log: &Log) -> Result<(), StorageError> {
+        if self.recorded.get().is_truncated {
+            log.remove_beside(TRUNCATED_FILE).await?;
+            self.recorded.set(Recorded { is_truncated: false, ..self.recorded.get() });
+        }
+        Ok(())
+    }
+
+    /// Notes a commit marker that this leader appends.
+    pub(crate) fn on_commit(&self, decided_ms: i64) {
+        self.new_commits_ms
+            .set(Some(self.new_commits_ms.get().map_or(decided_ms, |ms| ms.min(decided_ms))));
     }
 
     /// The newest head that this replica has seen.

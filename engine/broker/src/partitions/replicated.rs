@@ -50,11 +50,13 @@ impl HostedPartition {
             && (self.producers.in_doubt.get() || self.is_given_up.get())
     }
 
-    /// Whether this uncleanly elected replica must compare its log with the bucket before it leads.
+    /// Whether this uncleanly elected or repaired replica must compare its log with the bucket before it leads.
     pub(crate) fn must_reconcile(&self, topic: &TopicImage, placed: &PartitionImage) -> bool {
         let is_new = self.role.get() == Role::Follows
             && self.tier.compared_in.get() != Some(placed.leader_epoch);
-        self.tier.has_store && topic.tiering.is_enabled && placed.is_recovering && is_new
+        let may_lack = placed.is_recovering && topic.tiering.is_enabled
+            || self.tier.recorded.get().is_truncated;
+        self.tier.has_store && may_lack && is_new
     }
 
     /// Whether it is led here, and other brokers have it, too.

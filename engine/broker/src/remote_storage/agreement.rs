@@ -2,15 +2,10 @@
 
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
-use model::limits::BATCH_HEADER_BYTES;
-use model::{RecordBatch, crc32c};
+use model::{Offset, RecordBatch};
 use remote_storage::Head;
+use remote_storage::builder::header_crc;
 use remote_storage::failure::Failure;
-
-/// The fingerprint of a batch. Its header includes the offset, the leader epoch and the records' CRC.
-pub(super) fn header_crc(batch: RecordBatch<'_>) -> u32 {
-    crc32c::checksum(&batch.bytes()[..BATCH_HEADER_BYTES])
-}
 
 /// Checks that the head ends within the local log, and with the same batch. A head whose records are
 /// all deleted agrees with any log.
@@ -23,12 +18,14 @@ pub(super) async fn check(
     let (start, local_start) = (hosted.log_start(), log.log_start());
     let mismatch = |what: String| {
         Err(Failure::Mismatch(format!(
-            "{what}; check weir.remote.storage.url, or discard the older records by deleting those \
+            "{what}; run `weir remote repair`, or else discard the older records by deleting those \
              below offset {}",
             end.max(local_start)
         )))
     };
-    if end.max(start) < local_start {
+    let has_gap = end.max(start) < local_start;
+    hosted.tier.lost_below.set(if has_gap { local_start } else { Offset::ZERO });
+    if has_gap {
         let from = end.max(start);
         return mismatch(format!("neither tier has the offsets from {from} to {local_start}"));
     }

@@ -1,4 +1,5 @@
-//! Starts a replica from the bucket: a new or lagging follower, or a leader after an unclean election.
+//! Starts a replica from the bucket: a new or lagging follower, or a leader after an unclean
+//! election or a repair.
 
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log;
@@ -7,16 +8,17 @@ use crate::replication::resync;
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
-use model::{LeaderEpoch, Offset};
-use partition::Producers;
+use model::{LeaderEpoch, Marker, Offset};
+use partition::{Aborted, Producers};
 use remote_storage::failure::Failure;
+use remote_storage::objects::{Archive, StoredHead};
 use remote_storage::{Head, Writer};
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Discards a replica that has records, unless it grows beyond `log_end_max` meanwhile. Its empty
 /// successor gets the next round of maintenance.
-async fn discard(
+pub(super) async fn discard(
     shard: &Rc<Shard>,
     hosted: &HostedPartition,
     epoch: LeaderEpoch,
@@ -28,17 +30,16 @@ async fn discard(
     Ok(())
 }
 
-/// Makes an empty replica continue at the head's end, unless it has changed meanwhile.
+/// Makes a replica continue at the head's end, unless its log no longer ends at `log_end`.
 async fn install(
     shard: &Rc<Shard>,
-    hosted: &Rc<HostedPartition>,
+    (hosted, log_end): (&Rc<HostedPartition>, Offset),
     head: &Head,
     producers: &Producers,
     aborts_in: Option<LeaderEpoch>,
 ) -> Result<(), Failure> {
     let _route = shard.routes.enter(Traffic::Fetch).await;
-    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() > Offset::ZERO
-    {
+    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
     shard.reopen(hosted, remote_log::install(&hosted.log, head, producers, aborts_in)).await?;
@@ -58,6 +59,8 @@ pub(super) async fn follow(
     if shard.remote.bootstrapped.borrow().get(&hosted.id) == Some(&epoch) {
         return Ok(());
     }
+    // A follower gets the records that a repair has removed from its leader.
+    hosted.tier.forget_truncation(&hosted.log).await?;
     let archive = shard.remote.readable().await?;
     let head = archive.head(hosted.id).await?.head;
     let is_usable = !head.is_closed && head.last_epoch() <= Some(epoch);
@@ -73,21 +76,21 @@ pub(super) async fn follow(
     match hosted.log.log_end() {
         Offset::ZERO => {
             shard.remote.bootstrapped.borrow_mut().insert(hosted.id, epoch);
-            install(shard, hosted, &head, &producers, None).await
+            install(shard, (hosted, Offset::ZERO), &head, &producers, None).await
         }
         end if end < local_start => discard(shard, hosted, epoch, Offset(local_start.0 - 1)).await,
         _ => Ok(()),
     }
 }
 
-/// Fences the earlier leaders before an uncleanly elected one takes writes. If the bucket has records
-/// that this replica lacks, the replica adopts them, so that no offset gets a second record.
+/// Fences the earlier leaders before an uncleanly elected or repaired one takes writes. If the bucket has
+/// records that this replica lacks, the replica adopts them, so that no offset gets a second record.
 pub(super) async fn reconcile(
     shard: &Rc<Shard>,
     hosted: &Rc<HostedPartition>,
     epoch: LeaderEpoch,
 ) -> Result<(), Failure> {
-    let (archive, id) = (shard.remote.archive().await?, hosted.id);
+    let (archive, id, log_end) = (shard.remote.archive().await?, hosted.id, hosted.log.log_end());
     let writer = Writer { generation: archive.generation, epoch, token: shard.node.remote.token() };
     let stored = archive.head(id).await?;
     let mut head = Head::clone(&stored.head);
@@ -95,31 +98,86 @@ pub(super) async fn reconcile(
         Err(Failure::Mismatch(_)) => head.end >= hosted.log.log_start(),
         other => other.map(|()| false)?,
     };
-    let Some(last) = head.entries.last().filter(|_| differs) else {
-        archive.swap(id, &stored, writer, head).await?;
-        hosted.tier.compared_in.set(Some(epoch));
-        if !hosted.is_closing() {
-            shard.take_role(hosted);
-        }
-        return Ok(());
+    // What a repair has left is the start of the bucket's records, so the log continues in place.
+    let is_prefix =
+        log_end == Offset::ZERO || hosted.tier.recorded.get().is_truncated && log_end < head.end;
+    let adopts = differs && (is_prefix || is_unclean(shard, hosted));
+    let Some(last) = head.entries.last().filter(|_| adopts) else {
+        return lead(shard, hosted, (&archive, &stored), writer).await;
     };
     let producers = archive.producers(id, last).await?;
-    // The markers of these transactions were in the records that the election has lost.
-    for (_, aborted) in remote_log::open_transactions(&producers, head.end) {
-        if !head.aborted.contains(&aborted) {
-            head.aborted.push(aborted);
-        }
-    }
+    list_as_aborted(&mut head, &remote_log::open_transactions(&producers, stored.head.end));
     let head = archive.swap(id, &stored, writer, head).await?.head;
-    if hosted.log.log_end() == Offset::ZERO {
-        return install(shard, hosted, &head, &producers, Some(epoch)).await;
+    if is_prefix {
+        // A standalone broker leads in an epoch above those in its log.
+        let aborts_in = if shard.node.is_member() { epoch } else { LeaderEpoch(0) };
+        return install(shard, (hosted, log_end), &head, &producers, Some(aborts_in)).await;
     }
     warning!(
         "The uncleanly elected leader lacks records that the bucket has; it discards its log and \
          starts from the bucket.",
         partition = hosted.name,
-        log_end_offset = hosted.log.log_end(),
+        log_end_offset = log_end,
         offset = head.end
     );
-    discard(shard, hosted, epoch, hosted.log.log_end()).await
+    discard(shard, hosted, epoch, log_end).await
+}
+
+fn is_unclean(shard: &Shard, hosted: &HostedPartition) -> bool {
+    let image = shard.image();
+    let topic = image.by_id.get(&hosted.id.topic_id);
+    topic
+        .and_then(|topic| topic.placed(hosted.id.partition.0))
+        .is_some_and(|placed| placed.is_recovering)
+}
+
+/// The footers were written when these transactions had other outcomes, so the head overrides them.
+fn list_as_aborted(head: &mut Head, open: &[(Marker, Aborted)]) {
+    for (_, aborted) in open.iter().filter(|(_, aborted)| aborted.first < head.end) {
+        head.aborted.retain(|known| known.first != aborted.first);
+        head.aborted.push(*aborted);
+    }
+}
+
+/// Claims the head for a log that stays as it is. Its open transactions are aborted first, because
+/// their markers may have been in the lost records, and no coordinator would write them again.
+async fn lead(
+    shard: &Rc<Shard>,
+    hosted: &Rc<HostedPartition>,
+    (archive, stored): (&Archive, &StoredHead),
+    writer: Writer,
+) -> Result<(), Failure> {
+    let (mut head, log_end) = (Head::clone(&stored.head), hosted.log.log_end());
+    let open = remote_log::open_transactions(&hosted.producers.borrow(), log_end);
+    list_as_aborted(&mut head, &open);
+    archive.swap(hosted.id, stored, writer, head).await?;
+    let _route = shard.routes.enter(Traffic::Fetch).await;
+    if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
+        return Err(Failure::Ended);
+    }
+    let epoch = match shard.node.is_member() {
+        true => writer.epoch,
+        false => hosted.log.latest_epoch().unwrap_or_default(),
+    };
+    if open.is_empty() && shard.node.is_member() {
+        hosted.tier.forget_truncation(&hosted.log).await?;
+        hosted.tier.compared_in.set(Some(epoch));
+        if !hosted.is_closing() {
+            shard.take_role(hosted);
+        }
+        return Ok(());
+    }
+    let markers: Vec<Marker> = open.into_iter().map(|(marker, _)| marker).collect();
+    let work = async {
+        remote_log::abort(
+            &hosted.log,
+            &markers,
+            epoch.max(hosted.log.latest_epoch().unwrap_or(epoch)),
+        )
+        .await?;
+        hosted.tier.forget_truncation(&hosted.log).await
+    };
+    shard.reopen(hosted, work).await?;
+    shard.membership.changed.notify();
+    Ok(())
 }

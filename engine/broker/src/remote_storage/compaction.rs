@@ -8,11 +8,13 @@ use crate::remote_storage::leader::Leadership;
 use crate::shard::cleaning;
 use config::logging::warning;
 use metadata::effective_config::CompactionRules;
+use metadata::topic_settings::TRANSACTIONS_TOPIC;
 use model::{Offset, try_at_once};
 use remote_storage::CompactionPolicy;
 use remote_storage::failure::Failure;
 use runtime::turns::Turn;
 use runtime::{clock, timer};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// A partition's place in its shard's queue, and its pass once it is first.
@@ -47,8 +49,33 @@ impl Compaction {
     }
 }
 
-fn due(leader: &Leadership<'_>, rules: CompactionRules) -> Option<Offset> {
+/// The offset up to which a pass should collect keys, if one is due. The search for unsettled
+/// transactions needs requests, so it runs only when it could change the answer.
+async fn due(
+    leader: &mut Leadership<'_>,
+    rules: CompactionRules,
+) -> Result<Option<Offset>, Failure> {
+    let head = leader.head();
+    let limit = due_below(leader, rules, head.end);
+    if limit.is_none() || leader.shard.image().topic(TRANSACTIONS_TOPIC).is_none() {
+        return Ok(limit);
+    }
+    let asked = (leader.shard.node.remote.cut_ms.load(Relaxed), head.end);
+    let settled_end = match leader.state.settled.filter(|(known, _)| *known == asked) {
+        Some((_, end)) => end,
+        None => leader.archive.settled_end(leader.hosted.id, &head, asked.0).await?,
+    };
+    leader.state.settled = Some((asked, settled_end));
+    Ok(due_below(leader, rules, settled_end))
+}
+
+fn due_below(
+    leader: &Leadership<'_>,
+    rules: CompactionRules,
+    settled_end: Offset,
+) -> Option<Offset> {
     let policy = CompactionPolicy {
+        settled_end,
         dirty_ratio_min: rules.dirty_ratio_min,
         lag_ms_min: rules.lag_ms_min,
         lag_ms_max: rules.lag_ms_max,
@@ -69,14 +96,18 @@ pub(super) async fn compact_if_due(
     let (shard, hosted, job) = (leader.shard, leader.hosted, compaction.job.take());
     let is_running = job.as_ref().is_some_and(|job| job.pass.is_some());
     let is_allowed = shard.node.config.compacts && !hosted.compaction_rests();
-    if !is_allowed || !is_running && due(leader, rules).is_none() {
-        return Ok(());
-    }
-    let mut job = job.unwrap_or_else(|| Job { turn: shard.remote.compacting.take(()), pass: None });
-    match advance(leader, rules, &mut job).await {
-        Ok(has_more) => compaction.job = has_more.then_some(job),
+    let step = async {
+        if !is_allowed || !is_running && due(leader, rules).await?.is_none() {
+            return Ok(None);
+        }
+        let mut job =
+            job.unwrap_or_else(|| Job { turn: shard.remote.compacting.take(()), pass: None });
+        Ok(advance(leader, rules, &mut job).await?.then_some(job))
+    };
+    match step.await {
+        Ok(job) => compaction.job = job,
         // Uploads and eviction do not depend on the old objects, so they continue.
-        Err(failure @ Failure::Corrupt(_)) => {
+        Err(failure) if Failure::is_lost_object(&failure) => {
             shard.node.remote.count(&failure);
             warning!("Compaction in the bucket failed.", partition = hosted.name, error = failure);
             hosted.rest_compaction();
@@ -98,7 +129,7 @@ async fn advance(
     }
     leader.claim().await?;
     if job.pass.is_none() {
-        job.pass = due(leader, rules).map(|limit| Pass::new(leader, limit));
+        job.pass = due(leader, rules).await?.map(|limit| Pass::new(leader, limit));
     }
     match &mut job.pass {
         Some(pass) => pass.step(leader, rules).await,

@@ -122,20 +122,7 @@ async fn download(
     chunks: &[Chunk],
 ) -> Result<Vec<SharedBytes>, Failure> {
     leader.check()?;
-    let id = leader.hosted.id;
-    let parts = leader.archive.chunks(id, entry, chunks).await?;
-    let checked = |(chunk, bytes): (&Chunk, Result<SharedBytes, Failure>)| {
-        let bytes = bytes?;
-        let follow = |next: Offset, batch: RecordBatch<'_>| {
-            let last = batch.last_offset();
-            (next..chunk.end).contains(&last).then(|| last.plus(1))
-        };
-        if Chunk::batches(&bytes).try_fold(chunk.base, follow) != Some(chunk.end) {
-            return Err(Failure::Corrupt(leader.archive.layout.object(id, entry.name)));
-        }
-        Ok(bytes)
-    };
-    chunks.iter().zip(parts).map(checked).collect()
+    leader.archive.covering_chunks(leader.hosted.id, entry, chunks).await
 }
 
 impl Pass {

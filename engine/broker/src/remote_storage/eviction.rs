@@ -11,6 +11,7 @@ use metadata::image::TopicImage;
 use model::{Offset, Retention};
 use remote_storage::Head;
 use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
 use runtime::clock;
 use std::time::Duration;
 
@@ -26,6 +27,30 @@ async fn expired(
 /// The offset below which the bucket is compacted, if the local log starts before it.
 fn compacted(hosted: &HostedPartition, head: &Head) -> Option<Offset> {
     Some(head.cleaned_to.min(head.end)).filter(|end| *end > hosted.log.log_start())
+}
+
+/// Reads the footers of the objects that are about to be the only copy. A head does not prove that
+/// they exist: some stores let a swap recreate it after the bucket was emptied.
+async fn check_objects(
+    archive: &Archive,
+    hosted: &HostedPartition,
+    head: &Head,
+    end: Offset,
+) -> Result<(), Failure> {
+    let local_start = hosted.log.log_start();
+    for entry in head.entries_from(local_start).iter().take_while(|entry| entry.base() < end) {
+        let Err(failure) = archive.footer(hosted.id, entry).await else { continue };
+        if !failure.is_lost_object() {
+            return Err(failure);
+        }
+        let is_local = entry.base().max(hosted.log_start()) >= local_start;
+        hosted.tier.lost_object.set(Some(entry.base()).filter(|_| is_local));
+        let remedy =
+            if is_local { "the leader uploads it again" } else { "run `weir remote repair`" };
+        let key = archive.layout.object(hosted.id, entry.name);
+        return Err(Failure::Mismatch(format!("the object {key} is missing or corrupt; {remedy}")));
+    }
+    Ok(())
 }
 
 /// Evicts on a leader or a follower. It always reads the head first, so nothing is evicted while the
@@ -48,7 +73,8 @@ pub(super) async fn evict(
     if !is_expired && !is_compacted && !polls {
         return Ok(true);
     }
-    let head = shard.remote.archive().await?.head(hosted.id).await?.head;
+    let archive = shard.remote.archive().await?;
+    let head = archive.head(hosted.id).await?.head;
     reads::see(shard, hosted, &head);
     tier.next_head_read.set(now + Duration::from_millis(shard.node.config.retention_check_ms));
     // A follower that is behind the bucket cannot compare its log with it.
@@ -63,6 +89,10 @@ pub(super) async fn evict(
     if head.start > hosted.log_start() {
         // This replica has not heard of a deletion yet.
         return Ok(false);
+    }
+    check_objects(&archive, hosted, &head, end).await.inspect_err(|_| shard.remote.doubt())?;
+    if !shard.is_tiered(hosted.id) {
+        return Ok(true);
     }
     hosted.evict(end).await?;
     info!("Evicted tiered segments.", partition = hosted.name, local_log_start_offset = end);

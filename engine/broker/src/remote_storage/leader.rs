@@ -7,6 +7,7 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log::LeaderState;
 use crate::remote_storage::{agreement, reads};
 use crate::shard::shard::Shard;
+use config::logging::warning;
 use remote_storage::builder::NewObject;
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, StoredHead};
@@ -75,9 +76,26 @@ impl Leadership<'_> {
         stored.head.admits(self.writer()).map_err(Failure::Fenced)?;
         // Records below the head's start were deleted by an earlier leader.
         let (head, hosted) = (&stored.head, self.hosted);
-        let deleted = head.start.min(hosted.log.log_start());
+        let (local_start, is_start_missing) =
+            (hosted.log.log_start(), hosted.tier.recorded.get().is_start_missing);
+        let is_continued = !head.entries.is_empty() && head.end >= local_start;
+        let deleted = if is_start_missing && !is_continued {
+            local_start
+        } else {
+            head.start.min(local_start)
+        };
+        if is_start_missing && deleted < local_start {
+            warning!(
+                "The file `remote` is missing; the log start offset is taken from the bucket.",
+                partition = hosted.name,
+                log_start_offset = deleted
+            );
+        }
         if deleted > hosted.log_start() {
             hosted.delete_records(Some(deleted)).await.map_err(|_| Failure::Ended)?;
+        }
+        if is_start_missing {
+            hosted.record_start().await?;
         }
         agreement::check(self.shard, hosted, head).await?;
         self.set(stored);
@@ -90,6 +108,11 @@ impl Leadership<'_> {
             return self.check();
         }
         self.read().await?;
+        if self.head().sequence == 0 {
+            // The head may be missing because the whole location was emptied.
+            self.shard.remote.writable(clock::now()).await?;
+        }
+        self.hosted.record_start().await?;
         self.swap(Head::clone(&self.head())).await
     }
 
@@ -118,7 +141,7 @@ impl Leadership<'_> {
         let next = Head { local_start: self.hosted.log.log_start().max(next.cleaned_to), ..next };
         let swapped = self.archive.swap(self.hosted.id, &before, self.writer(), next).await;
         self.state.swapped_at = Some(clock::now());
-        self.set(swapped?);
+        self.set(swapped.inspect_err(|_| self.shard.remote.doubt())?);
         self.state.is_claimed = true;
         Ok(())
     }

@@ -4,9 +4,10 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log::{LeaderState, Stall, TierStatus};
 use crate::remote_storage::compaction::Compaction;
 use crate::remote_storage::leader::Leadership;
-use crate::remote_storage::{bootstrap, compaction, eviction, garbage, topic_deletion, upload};
+use crate::remote_storage::{
+    bootstrap, compaction, disabling, eviction, garbage, identity, topic_deletion, upload,
+};
 use crate::shard::shard::Shard;
-use config::logging::event;
 use metadata::image::{MetadataImage, TopicImage};
 use model::{LeaderEpoch, Offset};
 use remote_storage::Fenced;
@@ -17,6 +18,7 @@ use runtime::{Slice, spawn, timer};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The number of partitions of a shard that are maintained at the same time.
@@ -39,6 +41,7 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     shard.remote.enable(shard.node.cluster_id());
     spawn(schedule(Rc::clone(shard)));
     if shard.id() == 0 {
+        spawn(identity::establish(Rc::clone(shard)));
         spawn(topic_deletion::purge_periodically(Rc::clone(shard)));
     }
 }
@@ -87,7 +90,8 @@ fn urgent_work(shard: &Shard, hosted: &HostedPartition, topic: &TopicImage) -> O
     if placed.leader == shard.node.id() {
         return hosted.must_reconcile(topic, placed).then_some(Urgent::Reconcile(epoch));
     }
-    let is_new = topic.tiering.is_enabled && hosted.tier.compared_in.get() != Some(epoch);
+    let uses_bucket = topic.tiering.is_enabled || shard.lacks_local_records(hosted);
+    let is_new = uses_bucket && hosted.tier.compared_in.get() != Some(epoch);
     (is_new && shard.is_spare_replica(hosted.id, epoch)).then_some(Urgent::Follow(epoch))
 }
 
@@ -115,10 +119,14 @@ async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent)
     let result = match work {
         Urgent::Reconcile(epoch) => bootstrap::reconcile(&shard, &hosted, epoch).await,
         Urgent::Follow(epoch) => {
-            let result = bootstrap::follow(&shard, &hosted, epoch).await;
+            let was_held = shard.awaits_bootstrap(&hosted, epoch);
+            let result = match shard.is_tiered(hosted.id) {
+                true => bootstrap::follow(&shard, &hosted, epoch).await,
+                false => disabling::copy_again(&shard, &hosted, epoch).await,
+            };
             // After a failure the follower fetches from its leader, which may still have everything.
             hosted.tier.compared_in.set(Some(epoch));
-            let was_held = hosted.log.log_end() == Offset::ZERO;
+            let was_held = was_held || hosted.log.log_end() == Offset::ZERO;
             shard.hosted_changes.set(shard.hosted_changes.get() + u64::from(was_held));
             result
         }
@@ -169,11 +177,16 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
         Ok(_) => tier.status.get().stall.filter(|stall| *stall == Stall::Transaction),
         Err(Failure::Ended | Failure::Fenced(Fenced::Deleted)) => None,
         Err(Failure::Fenced(_)) => Some(Stall::Fenced),
-        Err(Failure::Mismatch(_) | Failure::Corrupt(_)) => Some(Stall::Mismatch),
+        Err(Failure::Mismatch(_) | Failure::Foreign(_) | Failure::Corrupt(_)) => {
+            Some(Stall::Mismatch)
+        }
         Err(Failure::NoStore | Failure::Store(_) | Failure::Local(_)) => Some(Stall::Store),
     };
     tier.report(|status| status.stall = stall);
-    if let (Err(failure), Some(_)) = (result, stall) {
+    note_dispute(shard, hosted, &result);
+    if let (Err(failure), Some(_)) = (result, stall)
+        && !matches!(failure, Failure::Foreign(_))
+    {
         shard.node.remote.count(&failure);
         config::logging::warning_of!(
             None,
@@ -181,6 +194,22 @@ fn settle(shard: &Shard, hosted: &HostedPartition, result: Result<bool, Failure>
             partition = hosted.name,
             error = failure
         );
+    }
+}
+
+/// Notes whether the objects of a partition may be another process's, so that this one never deletes them.
+fn note_dispute(shard: &Shard, hosted: &HostedPartition, result: &Result<bool, Failure>) {
+    let (remote, is_standalone) = (&shard.node.remote, !shard.node.is_member());
+    match result {
+        Ok(_) => _ = remote.disputed().remove(&hosted.id),
+        Err(Failure::Fenced(Fenced::Cloned | Fenced::Deposed)) if is_standalone => {
+            remote.is_clone.store(true, Relaxed);
+            remote.disputed().insert(hosted.id);
+        }
+        Err(Failure::Fenced(Fenced::Cloned) | Failure::Mismatch(_)) => {
+            _ = remote.disputed().insert(hosted.id)
+        }
+        Err(_) => {}
     }
 }
 
@@ -193,14 +222,8 @@ async fn maintain(
     compaction: &mut Compaction,
 ) -> Result<bool, Failure> {
     let rules = &topic.tiering;
-    let local_start = hosted.log.log_start();
-    if !rules.is_enabled && rules.deletes_on_disable && hosted.log_start() < local_start {
-        hosted.delete_records(Some(local_start)).await.map_err(|_| Failure::Ended)?;
-        hosted.wake_copies(&**shard);
-        hosted.complain(&event!(
-            "Tiering was disabled, which deleted the remote records.",
-            log_start_offset = local_start
-        ));
+    if rules.is_enabled && hosted.tier.start().is_none() && hosted.log.log_end() > Offset::ZERO {
+        hosted.record_start().await?;
     }
     let state = hosted.tier.leader.take();
     if hosted.role() == Role::Leads {
@@ -229,7 +252,8 @@ fn new_state(shard: &Shard, epoch: LeaderEpoch) -> Box<LeaderState> {
         is_claimed: false,
         swapped_at: None,
         producers: None,
-        pending_since: None,
+        pending_since_ms: None,
+        settled: None,
         retired: VecDeque::new(),
         sweep_at: clock::now() + shard.node.config.remote.delete_delay,
     })
@@ -243,19 +267,28 @@ async fn lead(
     has_more: &mut bool,
     compaction: &mut Compaction,
 ) -> Result<(), Failure> {
-    let (archive, rules) = (shard.remote.archive().await?, &topic.tiering);
+    let (rules, mut is_unneeded) = (&topic.tiering, false);
+    if !rules.is_enabled {
+        let has_objects = hosted.tier.head().is_some_and(|head| !head.entries.is_empty());
+        if rules.deletes_on_disable && (has_objects || shard.lacks_local_records(hosted)) {
+            is_unneeded = Box::pin(disabling::delete_remote_records(shard, hosted, topic)).await?;
+        }
+    }
+    let archive = shard.remote.archive().await?;
     let leader = &mut Leadership { shard, hosted, archive, state };
     let round = async {
         if leader.state.stored.is_none() {
             leader.read().await?;
         }
-        if !rules.is_enabled && rules.deletes_on_disable {
+        if is_unneeded {
             garbage::clear(leader).await?;
         }
         garbage::apply_retention(leader, topic.retention).await?;
         garbage::trim(leader).await?;
         match rules.copies {
-            true => *has_more = upload::upload_due(leader, rules).await?,
+            true => {
+                *has_more = upload::upload_due(leader, (rules, topic.compaction.is_some())).await?
+            }
             false => hosted.tier.report(|status| (status.lag_bytes, status.due_since) = (0, None)),
         }
         if let Some(cleaning) = topic.compaction.filter(|_| rules.is_enabled) {

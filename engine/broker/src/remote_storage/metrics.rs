@@ -64,6 +64,15 @@ pub(crate) fn put(node: &Node, shards: &[&TierFigures], out: &mut String) {
         let count: usize = shards.iter().map(|shard| shard.stalled[stall as usize]).sum();
         let _ = writeln!(out, "weir_remote_partitions_stalled{{reason=\"{reason}\"}} {count}");
     }
+    let age_s = |since_ms: i64| clock::unix_ms().saturating_sub(since_ms).max(0) as f64 / 1e3;
+    let failing = node.remote.snapshots_fail_since_ms.iter().map(|since| since.load(Relaxed));
+    put_metric(
+        out,
+        "weir_remote_snapshot_lag_seconds",
+        failing.filter(|ms| *ms != 0).min().map_or(0.0, age_s),
+    );
+    let cut_ms = Some(node.remote.cut_ms.load(Relaxed)).filter(|ms| *ms != i64::MIN);
+    put_metric(out, "weir_remote_cut_age_seconds", cut_ms.map_or(f64::NAN, age_s));
     put_metric(out, "weir_remote_stored_bytes", sum(|shard| shard.stored_bytes));
     put_metric(out, "weir_remote_cache_bytes", node.remote.cache_memory.used());
     put_metric(out, "weir_remote_corrupt_objects_total", node.remote.corrupt_objects.load(Relaxed));

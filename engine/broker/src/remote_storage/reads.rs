@@ -8,7 +8,6 @@ use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use config::logging::event;
 use model::{ErrorCode, Offset, TopicPartition};
-use object_store::ErrorKind;
 use partition::Aborted;
 use remote_storage::cache::{CachedChunk, Download, Progress};
 use remote_storage::failure::Failure;
@@ -26,6 +25,10 @@ const THROTTLE_WAIT: Duration = Duration::from_millis(20);
 const REQUESTED_MAX: usize = 10_000;
 /// A sequential reader's window grows to 2, 8 and then this number of chunks.
 const WINDOW_MAX: usize = 48;
+/// With chunks below this size, the window grows to 16 at once.
+const SMALL_CHUNK_BYTES: usize = 64 * 1024;
+/// An object up to this size, and up to a quarter of a full one, is read with one request.
+const SMALL_BYTES: u64 = 256 * 1024;
 /// One request reads ahead at most this many chunks.
 const CHUNKS_PER_REQUEST: usize = 4;
 
@@ -74,7 +77,10 @@ pub(crate) fn read_cached(
         let progress = if next < chunk.end { Progress::Started } else { Progress::Finished };
         if chunk.on_read(progress) {
             let most = WINDOW_MAX.min(shard.remote.cache.window_max(chunk.bytes.len()));
-            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(2 * chunk.window * chunk.window)));
+            let is_small = chunk.bytes.len()
+                < SMALL_CHUNK_BYTES.min(shard.node.config.remote.object_bytes / 16);
+            let growth = if is_small { 16 } else { 2 * chunk.window };
+            spawn(read_ahead(shard.rc(), id, chunk.end, most.min(growth * chunk.window)));
         }
         if progress == Progress::Started {
             break;
@@ -178,8 +184,8 @@ pub(crate) async fn load(
     }
     let known = head(shard, id, |head| offset < head.end).await?;
     match Box::pin(load_by(shard, id, offset, &known)).await {
-        // Compaction may have replaced the object.
-        Err(Failure::Store(error)) if error.kind == ErrorKind::NotFound => {
+        // Compaction or a repair may have replaced the object.
+        Err(failure) if failure.is_lost_object() => {
             let newer = head(shard, id, |head| head.sequence > known.sequence).await?;
             Box::pin(load_by(shard, id, offset, &newer)).await
         }
@@ -199,6 +205,9 @@ async fn load_by(
             head.start, head.end
         ))
     })?;
+    if is_small(shard, entry) {
+        load_small(shard, id, (head, entry), 1).await?;
+    }
     let (footer, cache) = (footer(shard, id, entry).await?, &shard.remote.cache);
     let chunk = &footer.chunks[footer.chunk_index(offset)];
     loop {
@@ -216,6 +225,46 @@ async fn load_by(
     }
 }
 
+fn is_small(shard: &Shard, entry: &Entry) -> bool {
+    entry.object_bytes() <= SMALL_BYTES.min(shard.node.config.remote.object_bytes as u64 / 4)
+}
+
+/// Caches the footer of a small object, unless that has been done, and its chunks as far as memory is free.
+async fn load_small(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    (head, entry): (&Head, &Entry),
+    window: usize,
+) -> Result<(), Failure> {
+    let (cache, turn) = (&shard.remote.cache, shard.remote.reading.take((id, Some(entry.name))));
+    turn.come().await;
+    if cache.footer(id, entry.name).is_some() {
+        return Ok(());
+    }
+    begin_download(shard, entry.data_bytes as usize).await;
+    let (footer, data) = shard.remote.readable().await?.whole(id, entry).await?;
+    let footer = Rc::new(footer);
+    let (key, shards) = ((id, entry.name), shard.routes.active_shards());
+    cache.keep_footer(key, Rc::clone(&footer), entry.footer_bytes as usize, shards);
+    let reserve = |chunk: &Chunk| {
+        let bytes =
+            data.slice(chunk.position as usize..chunk.position as usize + chunk.bytes as usize);
+        let mut download = cache.begin(id, chunk).filter(|_| chunk.matches(&bytes))?;
+        download.try_reserve(chunk).then_some(((download, *chunk), Ok(bytes)))
+    };
+    complete(shard, id, (head, entry, &footer), footer.chunks.iter().filter_map(reserve), window);
+    Ok(())
+}
+
+/// Waits until the broker's limit on downloads allows these bytes.
+async fn begin_download(shard: &Rc<Shard>, bytes: usize) {
+    let throttle = &shard.node.remote.fetch_throttle;
+    while throttle.is_spent(clock::now()) {
+        timer::sleep(THROTTLE_WAIT).await;
+    }
+    throttle.on_copied(bytes, clock::now());
+}
+
 /// Downloads consecutive chunks of an object into the cache.
 async fn fetch(
     shard: &Rc<Shard>,
@@ -224,29 +273,36 @@ async fn fetch(
     wanted: Vec<(Download, Chunk)>,
     window: usize,
 ) -> Result<Vec<Result<Rc<CachedChunk>, Failure>>, Failure> {
+    let chunks: Vec<Chunk> = wanted.iter().map(|(_, chunk)| *chunk).collect();
+    begin_download(shard, chunks.iter().map(|chunk| chunk.bytes as usize).sum()).await;
+    let parts = shard.remote.readable().await?.chunks(id, entry, &chunks).await?;
+    Ok(complete(shard, id, (head, entry, footer), wanted.into_iter().zip(parts), window))
+}
+
+/// Puts downloaded chunks into the cache.
+fn complete(
+    shard: &Rc<Shard>,
+    id: TopicPartition,
+    (head, entry, footer): (&Head, &Entry, &Footer),
+    parts: impl Iterator<Item = ((Download, Chunk), Result<SharedBytes, Failure>)>,
+    window: usize,
+) -> Vec<Result<Rc<CachedChunk>, Failure>> {
     if !shard.remote.trims_cache.replace(true) {
         spawn(trim_cache(Rc::clone(shard)));
     }
-    let chunks: Vec<Chunk> = wanted.iter().map(|(_, chunk)| *chunk).collect();
-    let throttle = &shard.node.remote.fetch_throttle;
-    while throttle.is_spent(clock::now()) {
-        timer::sleep(THROTTLE_WAIT).await;
-    }
-    throttle.on_copied(chunks.iter().map(|chunk| chunk.bytes as usize).sum(), clock::now());
-    let parts = shard.remote.readable().await?.chunks(id, entry, &chunks).await?;
     let complete =
         |((download, chunk), bytes): ((Download, Chunk), Result<SharedBytes, Failure>)| {
             let all = footer.aborted.iter().chain(&head.aborted);
             let aborted = all.filter(|one| one.first < chunk.end && one.last >= chunk.base);
             Ok(download.complete(bytes?, aborted.copied().collect(), window))
         };
-    let loaded = wanted.into_iter().zip(parts).map(complete).collect();
+    let loaded = parts.map(complete).collect();
     // Compaction may have replaced the object during the download.
     let newest = shard.replica(id).and_then(|hosted| hosted.tier.head());
     if newest.is_some_and(|newest| !is_named(&newest, entry)) {
         shard.remote.cache.forget(id, entry);
     }
-    Ok(loaded)
+    loaded
 }
 
 /// Starts to download the `window` chunks from an offset on, also of later objects, as far as memory is
@@ -259,6 +315,17 @@ async fn read_ahead(shard: Rc<Shard>, id: TopicPartition, from: Offset, window: 
         // With a wide window the next footer is loaded early, so that downloads never wait for it.
         if left == 0 && !is_wide {
             return;
+        }
+        if is_small(&shard, entry) && shard.remote.cache.footer(id, entry.name).is_none() {
+            if left == 0 {
+                return;
+            }
+            left -= 1;
+            if !shard.remote.reading.has_queue(&(id, Some(entry.name))) {
+                let (shard, head, entry) = (Rc::clone(&shard), Rc::clone(&head), *entry);
+                spawn(async move { drop(load_small(&shard, id, (&head, &entry), window).await) });
+            }
+            continue;
         }
         let Ok(footer) = footer(&shard, id, entry).await else { return };
         if left == 0 {

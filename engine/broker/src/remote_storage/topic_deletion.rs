@@ -1,52 +1,66 @@
-//! Removes the objects of deleted topics.
+//! Removes the objects of deleted topics, after a time in which the topics can be restored.
 //!
-//! Only a deletion that this broker has seen counts. A topic that is merely missing from the metadata
-//! keeps its objects, because after a recovery of the quorum the metadata may be what is wrong.
+//! Only a deletion that a broker has seen counts. A topic that is merely missing from the metadata
+//! keeps its objects, because after a recovery of the quorum the metadata may be what is wrong. For the
+//! same reason, and because of clones, a broker that still has the topic cancels its removal.
 
+use crate::remote_storage::identity::directories;
 use crate::shard::shard::Shard;
 use config::logging::{info, warning, warning_of};
 use model::{LeaderEpoch, TopicId, TopicPartition};
+use remote_storage::cut::CLOCK_SKEW_MS_MAX;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::{self as format, Header, Stamp, TopicEntry};
+use remote_storage::snapshot_slot::read_entries;
 use remote_storage::{Head, PartitionKey, Writer};
-use runtime::{clock, timer};
+use runtime::clock::{self, Nanos};
+use runtime::timer;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 use storage::directory::notes;
 
-/// The note in the log directories that lists the deleted topics whose objects may remain.
+/// The note in the log directories that lists the deleted topics that the bucket does not know of yet.
 const NOTE: &str = "remote-deletions";
+const HOUR: Duration = Duration::from_secs(60 * 60);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// A deleted topic is purged daily for this many days, in case a stalled leader uploads late.
 const PURGE_DAYS: i64 = 7;
+
+type Deleted = BTreeMap<TopicId, Option<TopicEntry>>;
 
 fn today() -> i64 {
     clock::unix_ms() / DAY.as_millis() as i64
 }
 
-fn directories(shard: &Shard) -> Vec<&Path> {
-    shard.node.dirs.iter().filter(|dir| !dir.health.is_offline()).map(|dir| &*dir.path).collect()
-}
-
-/// Adds the noted topics of all directories to those in memory.
+/// Adds the noted topics of all directories to those in memory. A line is an entry, or only an id.
 async fn load(shard: &Shard) {
     for dir in directories(shard) {
         let text = notes::noted(&[dir], NOTE).await.ok().flatten().unwrap_or_default();
-        let mut deleted = shard.remote.deleted_topics.borrow_mut();
-        text.lines().filter_map(TopicId::parse).for_each(|id| _ = deleted.entry(id).or_default());
+        for line in text.lines() {
+            let entry: Option<TopicEntry> = serde_json::from_str(line).ok();
+            if let Some(id) = TopicId::parse(entry.as_ref().map_or(line, |entry| &entry.id)) {
+                shard.remote.deleted_topics.borrow_mut().entry(id).or_insert(entry);
+            }
+        }
     }
 }
 
 /// Changes the list of deleted topics durably. A failure must not prevent a deletion on a full disk.
-async fn change(shard: &Shard, change: impl FnOnce(&mut BTreeMap<TopicId, Option<clock::Nanos>>)) {
+async fn change(shard: &Shard, change: impl FnOnce(&mut Deleted)) {
     let turn = shard.remote.noting_deletions.take(());
     turn.come().await;
     load(shard).await;
     change(&mut shard.remote.deleted_topics.borrow_mut());
-    let ids: Vec<_> = shard.remote.deleted_topics.borrow().keys().map(TopicId::to_string).collect();
-    if let Err(error) = notes::put(&directories(shard), NOTE, &ids.join("\n")).await {
+    let line = |(id, entry): (&TopicId, &Option<TopicEntry>)| {
+        entry
+            .as_ref()
+            .and_then(|entry| serde_json::to_string(entry).ok())
+            .unwrap_or_else(|| id.to_string())
+    };
+    let lines: Vec<String> = shard.remote.deleted_topics.borrow().iter().map(line).collect();
+    if let Err(error) = notes::put(&directories(shard), NOTE, &lines.join("\n")).await {
         warning!(
             "Failed to record deleted topics; a restart may leave their objects.",
             error = error
@@ -54,16 +68,32 @@ async fn change(shard: &Shard, change: impl FnOnce(&mut BTreeMap<TopicId, Option
     }
 }
 
-/// Notes on shard 0 that topics are being deleted. Their objects go once the image lacks them.
-pub(crate) async fn note(shard: &Shard, topics: Vec<TopicId>) {
-    if shard.node.tiers() && !topics.is_empty() {
-        let add =
-            |deleted: &mut BTreeMap<_, _>| deleted.extend(topics.iter().map(|id| (*id, None)));
-        Box::pin(change(shard, add)).await;
+/// Notes on shard 0 that topics are being deleted. The bucket learns it once the image lacks them.
+pub(crate) async fn note(shard: &Shard, mut topics: Vec<TopicId>) {
+    if !shard.node.tiers() || topics.is_empty() {
+        return;
     }
+    for id in shard
+        .node
+        .remote
+        .disputed()
+        .extract_if(.., |id| topics.contains(&id.topic_id))
+        .collect::<Vec<_>>()
+    {
+        if topics.contains(&id.topic_id) {
+            topics.retain(|topic| *topic != id.topic_id);
+            warning!(
+                "This broker leaves the objects of a deleted topic, because they do not match its log.",
+                topic_id = id.topic_id
+            );
+        }
+    }
+    let image = shard.image();
+    let entry = |id: &TopicId| (*id, image.by_id.get(id).map(|topic| TopicEntry::of(topic)));
+    Box::pin(change(shard, |deleted| deleted.extend(topics.iter().map(entry)))).await;
 }
 
-/// Purges the noted topics twice, and then daily by their markers.
+/// Tells the bucket of deleted topics, and purges those whose time has passed.
 pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     load(&shard).await;
     let image = shard.image();
@@ -73,54 +103,111 @@ pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     }
     drop(image);
     let config = &shard.node.config.remote;
-    let mut daily_at = clock::now() + config.delete_delay;
+    let (mut daily_at, mut review_at) = (clock::now() + config.delete_delay, Nanos(0));
     while !shard.stopping.get() {
         timer::sleep(config.task_interval).await;
-        let mut result = purge_noted(&shard).await;
-        if result.is_ok() && clock::now() >= daily_at {
-            result = purge_marked(&shard).await;
-            daily_at = clock::now() + if result.is_ok() { DAY } else { config.delete_delay };
-        }
-        if let Err(failure) = result {
-            warning_of!(
+        let round = async {
+            mark_noted(&shard).await?;
+            if clock::now() >= review_at && shard.node.metadata_as_of_ms().is_some() {
+                review(&shard).await?;
+                review_at = clock::now() + HOUR.min(config.deleted_topic_retention / 4);
+            }
+            if clock::now() >= daily_at {
+                daily_at = clock::now() + config.delete_delay;
+                if shard.is_first_broker() {
+                    purge_marked(&shard).await?;
+                }
+                daily_at = clock::now() + DAY;
+            }
+            Ok(())
+        };
+        match Box::pin(round).await {
+            Ok(()) | Err(Failure::Foreign(_) | Failure::Ended) => {}
+            Err(failure) => warning_of!(
                 None,
                 "Failed to find or remove the objects of deleted topics; retrying.",
                 error = failure
-            );
+            ),
         }
     }
 }
 
-async fn purge_noted(shard: &Shard) -> Result<(), Failure> {
-    let (delay, now) = (shard.node.config.remote.delete_delay, clock::now());
-    let noted = shard.remote.deleted_topics.borrow().clone();
-    let (mut finished, mut result) = (Vec::new(), Ok(()));
-    for (id, purged_at) in noted {
-        if purged_at.is_some_and(|at| now < at + delay) || shard.image().by_id.contains_key(&id) {
+/// The keys of the data objects of each partition that has a head or any of them.
+async fn objects_of(
+    archive: &Archive,
+    topic: TopicId,
+) -> Result<BTreeMap<TopicPartition, Vec<String>>, Failure> {
+    let mut partitions: BTreeMap<TopicPartition, Vec<String>> = BTreeMap::new();
+    for object in archive.bucket.list(&archive.layout.topic_prefix(topic)).await? {
+        if let Some((id, key)) = archive.layout.parse(&object.key) {
+            let objects = partitions.entry(id).or_default();
+            objects.extend(matches!(key, PartitionKey::Object(_)).then_some(object.key));
+        }
+    }
+    Ok(partitions)
+}
+
+/// Describes each noted topic that may have objects below `trash/`.
+async fn mark_noted(shard: &Shard) -> Result<(), Failure> {
+    let mut noted = shard.remote.deleted_topics.borrow().clone();
+    noted.retain(|id, _| !shard.image().by_id.contains_key(id));
+    if noted.is_empty() {
+        return Ok(());
+    }
+    // A cluster that a restore has fenced must not mark a topic of its successor.
+    let archive = shard.remote.writable(clock::now()).await?;
+    for (id, entry) in &noted {
+        // The first upload of a tiered topic may still be in flight.
+        let is_tiered = entry.as_ref().is_some_and(|entry| entry.is_tiered);
+        if !is_tiered && objects_of(&archive, *id).await?.values().all(Vec::is_empty) {
             continue;
         }
-        match (purge(shard, id, true).await, purged_at) {
-            (Ok(()), Some(_)) => finished.push(id),
-            (Ok(()), None) => _ = shard.remote.deleted_topics.borrow_mut().insert(id, Some(now)),
-            (Err(failure @ Failure::Corrupt(_)), _) => result = Err(failure),
-            (Err(failure), _) => {
-                result = Err(failure);
-                break;
+        let header = Header { stamp: Stamp::default(), sequence: 0, taken_ms: clock::unix_ms() };
+        let (key, bytes) =
+            (archive.layout.trash(*id), format::encode(header, &format::content_of(entry)));
+        // Every broker that has seen the deletion does the same.
+        if let Err(error) = archive.bucket.swap(&key, &bytes, None).await {
+            archive.bucket.get(&key).await?.ok_or(error)?;
+        }
+    }
+    change(shard, |deleted| deleted.retain(|id, _| !noted.contains_key(id))).await;
+    Ok(())
+}
+
+/// Cancels the removal of the topics that this broker has, and purges the others once they are due.
+async fn review(shard: &Shard) -> Result<(), Failure> {
+    let config = &shard.node.config.remote;
+    let archive = shard.remote.owned(clock::now()).await?;
+    let prefix = archive.layout.trash_prefix();
+    for object in archive.bucket.list(&prefix).await? {
+        let Some(id) = object.key.strip_prefix(&prefix).and_then(TopicId::parse) else { continue };
+        let deleted_ms = match read_entries::<TopicEntry>(&archive.bucket, &object.key).await {
+            Ok(Some((header, ..))) => header.taken_ms,
+            // Without the time of the deletion, the objects stay.
+            Ok(None) | Err(Failure::Corrupt(_)) => continue,
+            Err(failure) => return Err(failure),
+        };
+        let Some(as_of_ms) = shard.node.metadata_as_of_ms() else { continue };
+        let age = Duration::from_millis(as_of_ms.saturating_sub(deleted_ms).max(0).unsigned_abs());
+        if let Some(topic) = shard.image().by_id.get(&id) {
+            if !shard.node.is_member() || age.as_millis() as i64 > CLOCK_SKEW_MS_MAX {
+                archive.bucket.delete(&[object.key]).await?;
+                warning!(
+                    "The bucket marked a topic as deleted that this cluster has, so its objects stay.",
+                    topic = topic.name
+                );
+            }
+        } else if shard.is_first_broker() && age >= config.deleted_topic_retention {
+            let has_deleted = purge(shard, id, true).await?;
+            if !has_deleted && age >= config.deleted_topic_retention + config.delete_delay {
+                archive.bucket.delete(&[object.key]).await?;
             }
         }
     }
-    if !finished.is_empty() {
-        change(shard, |deleted| finished.iter().for_each(|id| _ = deleted.remove(id))).await;
-    }
-    result
+    Ok(())
 }
 
 async fn purge_marked(shard: &Shard) -> Result<(), Failure> {
-    let image = shard.image();
-    let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
-    if shard.node.is_member() && first != Some(shard.node.id()) {
-        return Ok(());
-    }
     let archive = shard.remote.archive().await?;
     for marker in archive.bucket.list(&archive.layout.deleted_prefix()).await? {
         if let Some((id, day)) = archive.layout.parse_deleted(&marker.key)
@@ -133,29 +220,13 @@ async fn purge_marked(shard: &Shard) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Closes the heads of a deleted topic, and deletes its objects.
-async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<(), Failure> {
-    let archive = shard.remote.archive().await?;
-    let mut partitions: BTreeMap<TopicPartition, Vec<String>> = BTreeMap::new();
-    for object in archive.bucket.list(&archive.layout.topic_prefix(topic)).await? {
-        if let Some((id, key)) = archive.layout.parse(&object.key) {
-            let objects = partitions.entry(id).or_default();
-            objects.extend(matches!(key, PartitionKey::Object(_)).then_some(object.key));
-        }
-    }
-    if partitions.is_empty() {
-        return Ok(());
-    }
-    // A cluster that a restore has fenced must not mark a topic of its successor.
+/// Closes the heads of a deleted topic, and deletes its objects. Returns whether it had any.
+async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<bool, Failure> {
     let archive = shard.remote.writable(clock::now()).await?;
-    if marks {
-        let marker = archive.layout.deleted(topic, today());
-        if archive.bucket.get(&marker).await?.is_none() {
-            archive
-                .bucket
-                .put(&marker, &[runtime::buffer::SharedBytes::copy_of(b"deleted\n")])
-                .await?;
-        }
+    let partitions = objects_of(&archive, topic).await?;
+    let marker = archive.layout.deleted(topic, today());
+    if marks && archive.bucket.get(&marker).await?.is_none() {
+        archive.bucket.put(&marker, &[runtime::buffer::SharedBytes::copy_of(b"deleted\n")]).await?;
     }
     let count: usize = partitions.values().map(Vec::len).sum();
     for (id, objects) in partitions {
@@ -167,7 +238,7 @@ async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<(), Failure
     if count > 0 {
         info!("Removed the objects of a deleted topic.", topic_id = topic, objects = count);
     }
-    Ok(())
+    Ok(count > 0)
 }
 
 /// Replaces a head with one that names nothing and admits no writer.

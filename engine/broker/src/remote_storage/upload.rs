@@ -3,20 +3,20 @@
 //! Objects are cut by offset, because replicas roll their segments at different offsets. They hold only
 //! records that are durable here and whose transactions are decided.
 
+use crate::partitions::log_walk::walk_while;
 use crate::partitions::remote_log::Stall;
-use crate::remote_storage::agreement::header_crc;
 use crate::remote_storage::leader::Leadership;
 use config::logging::{event, log_at};
 use metadata::effective_config::TieringRules;
 use model::{LeaderEpoch, Offset};
 use partition::Producers;
-use remote_storage::builder::{NewObject, ObjectBuilder};
+use remote_storage::builder::{NewObject, ObjectBuilder, header_crc};
 use remote_storage::failure::Failure;
 use remote_storage::{Chunk, Head};
 use runtime::{Slice, clock};
 
 const READ_BYTES: usize = 1024 * 1024;
-/// One swap commits at most this many objects.
+/// One swap commits at most this many objects, unless more must count together.
 const OBJECTS_PER_SWAP: usize = 4;
 
 /// The offsets that the next objects may and must cover.
@@ -25,6 +25,8 @@ struct Due {
     limit: Offset,
     /// Records below this offset are uploaded even if they do not fill an object.
     forced: Offset,
+    /// No head may end below this offset.
+    whole: Offset,
 }
 
 /// An object with the facts about it that the head records.
@@ -53,10 +55,30 @@ async fn due(
         None => end,
     };
     let interval = leader.shard.node.config.remote.upload_interval;
-    let is_late = leader.state.pending_since.is_some_and(|since| clock::now() >= since + interval);
+    let age_ms = leader.state.pending_since_ms.map(|since| now_ms.saturating_sub(since));
+    // A clock that was set back must not delay the upload.
+    let is_late = age_ms.is_some_and(|ms| !(0..interval.as_millis() as i64).contains(&ms));
     let expired = log.retained(rules.local_retention, now_ms, log.log_end()).await?;
     let closed = expired.unwrap_or(from).max(log.active_segment_base());
-    Ok(Due { limit, forced: if is_late { limit } else { closed.min(limit) } })
+    Ok(Due { limit, forced: if is_late { limit } else { closed.min(limit) }, whole: Offset::ZERO })
+}
+
+/// When a record was appended that this leader has not seen arrive. The producer chooses the
+/// timestamp, so one that cannot be true counts as long ago.
+async fn appended_ms(leader: &Leadership<'_>, offset: Offset) -> i64 {
+    let (log, first) = (&leader.hosted.log, std::cell::Cell::new(None));
+    let visit = |batch: model::RecordBatch<'_>| {
+        first.set(first.get().or(Some(batch.max_timestamp())));
+        Ok(())
+    };
+    // The upload reports a log that cannot be read.
+    let _ =
+        walk_while(log, offset, leader.hosted.visible_end(false), || first.get().is_none(), visit)
+            .await;
+    first
+        .get()
+        .filter(|ms| *ms <= clock::unix_ms())
+        .map_or(0, |ms| ms.min(log.last_write_at(offset).saturating_add(1000)))
 }
 
 impl Due {
@@ -92,17 +114,19 @@ pub(super) async fn report_lag(hosted: &crate::partitions::hosted_partition::Hos
 /// Uploads the objects that are due, up to one swap. Returns whether it has uploaded any.
 pub(super) async fn upload_due(
     leader: &mut Leadership<'_>,
-    rules: &TieringRules,
+    (rules, is_compacted): (&TieringRules, bool),
 ) -> Result<bool, Failure> {
-    let (hosted, from) = (leader.hosted, next_base(leader));
+    let (hosted, from, now_ms) = (leader.hosted, next_base(leader), clock::unix_ms());
     let (committed, stable) = (hosted.visible_end(false), hosted.last_stable_offset());
     let decided = hosted.producers.borrow().sure_end(from, stable).unwrap_or(from);
-    match committed > from {
-        true => _ = leader.state.pending_since.get_or_insert_with(clock::now),
-        false => leader.state.pending_since = None,
+    if hosted.log.log_end() <= from {
+        leader.state.pending_since_ms = Some(now_ms);
+    } else if leader.state.pending_since_ms.is_none() && committed > from {
+        leader.state.pending_since_ms = Some(appended_ms(leader, from).await);
     }
-    let plan = due(leader, rules, from, decided).await?;
-    let is_due = plan.below(leader, from).await?.is_some();
+    let mut plan = due(leader, rules, from, decided).await?;
+    let lost = hosted.tier.lost_object.get().filter(|base| *base < from);
+    let is_due = lost.is_some() || plan.below(leader, from).await?.is_some();
     let is_blocked = !is_due
         && decided < committed
         && due(leader, rules, from, committed).await?.below(leader, from).await?.is_some();
@@ -114,23 +138,48 @@ pub(super) async fn upload_due(
     if !is_due {
         return Ok(false);
     }
+    if lost.is_some() {
+        (plan.whole, plan.limit) = (from, plan.limit.max(from));
+    } else if is_compacted && leader.head().entries.is_empty() {
+        // Each replica has compacted its own log so far. The next leader must not continue this one's
+        // old values with a log that has lost their tombstones.
+        if hosted.is_catching_up() {
+            return Ok(false);
+        }
+        plan.whole = plan.limit;
+    }
+    plan.forced = plan.forced.max(plan.whole);
     // The high watermark includes records with acks=1, whose offsets a power failure would free again.
     hosted.sync_soon(plan.limit);
     hosted.until_durable(plan.limit, hosted.failures()).await.map_err(|_| Failure::Ended)?;
     leader.claim().await?;
     let (mut head, start) = (Head::clone(&leader.head()), hosted.log_start());
+    if let Some(base) = hosted.tier.lost_object.take().filter(|base| Some(*base) == lost) {
+        head.truncate(base);
+        if head.end.max(start) < hosted.log.log_start() {
+            return Ok(false);
+        }
+    }
     if head.entries.is_empty() || head.end < start {
         if !hosted.all_begin_at(start) {
             return Ok(false);
         }
         head.start_at(start);
     }
-    upload(leader, head, &plan).await
+    let is_uploaded = upload(leader, head, &plan).await?;
+    // What remains was not committed when this round began.
+    if is_uploaded && leader.head().end >= decided {
+        leader.state.pending_since_ms = Some(now_ms);
+    }
+    Ok(is_uploaded)
 }
 
 async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Result<bool, Failure> {
     let from = head.end;
-    for _ in 0..OBJECTS_PER_SWAP {
+    for count in 0.. {
+        if count >= OBJECTS_PER_SWAP && head.end >= plan.whole {
+            break;
+        }
         let Some(below) = plan.below(leader, head.end).await? else { break };
         let _permit = leader.permit().await?;
         let Some(cut) = cut(leader, &head, below).await? else { break };
@@ -138,11 +187,13 @@ async fn upload(leader: &mut Leadership<'_>, mut head: Head, plan: &Due) -> Resu
         head.append(entry, &cut.epochs, cut.last_header_crc);
     }
     let end = head.end;
-    if end == from {
+    if end == from || end < plan.whole {
+        if end > from {
+            leader.sweep_soon();
+        }
         return Ok(false);
     }
     leader.commit(head).await?;
-    leader.state.pending_since = None;
     leader.hosted.tier.report(|status| (status.due_since, status.stall) = (None, None));
     log_at!(
         Debug,
@@ -161,7 +212,7 @@ async fn producers_at_end(leader: &mut Leadership<'_>, head: &Head) -> Result<Pr
     }
     let Some(last) = head.entries.last() else { return Ok(Producers::default()) };
     match leader.archive.producers(leader.hosted.id, last).await {
-        Err(failure @ Failure::Corrupt(_)) => {
+        Err(failure) if failure.is_lost_object() => {
             leader.shard.node.remote.count(&failure);
             leader.hosted.complain(&event!(
                 "New replicas will not know the producers that wrote only before this offset.",

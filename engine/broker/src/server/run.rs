@@ -574,7 +574,7 @@ async fn remove_stale_journals(shard: &Rc<Shard>, number: usize, recovery: &Reco
 async fn start(mut config: Config, means: &mut HostResources) -> Result<Started, String> {
     let shards = means.shards;
     let Bound { addresses, listeners, controller } = bind_all(&config, shards).await?;
-    let remote = RemoteNode::start(&config.remote).await?;
+    let remote = RemoteNode::start(&config).await?;
     // The directories only then: a start that cannot listen has not touched them.
     let (mut found, owner, own_cluster_id) = open_directories(&config).await?;
     let store = found.catalog_store();

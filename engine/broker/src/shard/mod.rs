@@ -23,6 +23,7 @@ pub(crate) mod routes;
 pub(crate) mod security_watch;
 pub(crate) mod share_sessions;
 pub(crate) mod shared_partition;
+pub(crate) mod store_identity;
 pub(crate) mod verification;
 // The room is named as the type that it is about.
 #[allow(clippy::module_inception)]

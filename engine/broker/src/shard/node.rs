@@ -122,6 +122,16 @@ impl Node {
         self.config.member.as_ref().is_some_and(|member| clock::now() >= heard_at + member.session)
     }
 
+    /// The time up to which the shards have applied all metadata, in milliseconds since the Unix epoch.
+    pub(crate) fn metadata_as_of_ms(&self) -> Option<i64> {
+        if !self.is_member() {
+            return Some(clock::unix_ms());
+        }
+        let as_of =
+            Some(self.cluster.metadata_as_of_ns.load(Ordering::Relaxed)).filter(|ns| *ns > 0)?;
+        Some(clock::unix_ms() - clock::now().since(Nanos(as_of)).div_ceil(1_000_000) as i64)
+    }
+
     /// Whether it is a member that only copies.
     pub(crate) fn stays_fenced(&self) -> bool {
         self.config.member.as_ref().is_some_and(|member| member.stays_fenced)

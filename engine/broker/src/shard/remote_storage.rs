@@ -1,25 +1,34 @@
 //! The state of tiered storage that belongs to a broker and to each shard, apart from its partitions.
+// Only maintenance tasks take the lock, briefly and never across an await.
+#![allow(clippy::disallowed_types)]
 
 use crate::fetch::throttle::Throttle;
-use config::RemoteConfig;
+use crate::shard::store_identity::{self, StoreIdentity};
+use config::Config;
 use config::logging::{info, warning};
 use model::{LeaderEpoch, Offset, TopicId, TopicPartition};
-use object_store::{Bucket, ErrorKind, Store};
+use object_store::{Bucket, ErrorKind, Store, StoreConfig};
 use remote_storage::cache::{CacheMemory, ChunkCache};
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::TopicEntry;
 use remote_storage::{Fenced, ObjectName};
 use runtime::clock::{self, Nanos};
 use runtime::spare_chunks::SpareChunks;
 use runtime::turns::Turns;
-use runtime::{random, timer};
+use runtime::{fs, random, timer};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+use storage::directory::notes;
 
+/// The subdirectory of a log directory that takes all writes of a rehearsed restore.
+pub(crate) const REHEARSAL: &str = "rehearsal";
+/// A writer looks this often whether the broker has found out the identity of its store.
+const IDENTITY_POLL: Duration = Duration::from_millis(10);
 /// The prefix of the objects with which a broker tests conditional writes.
 const PROBE_PREFIX: &str = "probe/";
 /// The broker starts without the result of the probe after this time.
@@ -32,6 +41,18 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The part that all shards share.
 pub(crate) struct RemoteNode {
     pub(crate) store: Option<Arc<Store>>,
+    /// In a rehearsal: the configured store, which is only read.
+    source: Option<Arc<Store>>,
+    pub(crate) identity: StoreIdentity,
+    /// Another process has written to the bucket as this standalone broker, which then writes nothing more.
+    pub(crate) is_clone: AtomicBool,
+    /// The led partitions whose heads another writer has, or whose logs contradict them.
+    disputed: Mutex<BTreeSet<TopicPartition>>,
+    /// The stored cut when it was last read, or `i64::MIN`.
+    pub(crate) cut_ms: AtomicI64,
+    /// Since when this broker has failed to upload a snapshot, in milliseconds since the Unix epoch, or
+    /// zero. The first is for the metadata, and the second for the offsets.
+    pub(crate) snapshots_fail_since_ms: [AtomicI64; 2],
     pub(crate) cache_memory: Arc<CacheMemory>,
     pub(crate) copy_throttle: Throttle,
     pub(crate) fetch_throttle: Throttle,
@@ -48,7 +69,9 @@ pub(crate) struct Remote {
     node: Arc<RemoteNode>,
     bucket: OnceCell<Rc<Bucket>>,
     cluster_id: OnceCell<String>,
-    opened: RefCell<Option<(Rc<Archive>, Nanos)>>,
+    source: OnceCell<Rc<Bucket>>,
+    /// The archive, and when it was last found fit for writing.
+    opened: RefCell<Option<(Rc<Archive>, Option<Nanos>)>>,
     failed: RefCell<Option<(Failure, Nanos)>>,
     opening: Rc<Turns<()>>,
     pub(crate) cache: Rc<ChunkCache>,
@@ -59,8 +82,11 @@ pub(crate) struct Remote {
     pub(crate) reading: Rc<Turns<(TopicPartition, Option<ObjectName>)>>,
     /// The leader epoch in which a follower last started from the bucket.
     pub(crate) bootstrapped: RefCell<BTreeMap<TopicPartition, LeaderEpoch>>,
-    /// On shard 0: the deleted topics whose objects may remain, with the time of the first purge.
-    pub(crate) deleted_topics: RefCell<BTreeMap<TopicId, Option<Nanos>>>,
+    /// On shard 0: the deleted topics that the bucket does not know of yet, as they last were.
+    pub(crate) deleted_topics: RefCell<BTreeMap<TopicId, Option<TopicEntry>>>,
+    /// On shard 0: for the led partitions of `__consumer_offsets`, the log offset below which the
+    /// bucket has the history of all transactions, and the number of its uploads.
+    pub(crate) stored_commits: RefCell<BTreeMap<TopicPartition, (Offset, i64)>>,
     pub(crate) noting_deletions: Rc<Turns<()>>,
     /// The queue of the partitions that are due for compaction in the bucket.
     pub(crate) compacting: Rc<Turns<()>>,
@@ -72,10 +98,27 @@ impl RemoteNode {
     ///
     /// # Errors
     /// The store has no atomic conditional writes.
-    pub(crate) async fn start(config: &RemoteConfig) -> Result<Arc<Self>, String> {
+    pub(crate) async fn start(config: &Config) -> Result<Arc<Self>, String> {
+        let (mut store, mut source) = (config.remote.store.clone().map(Store::new), None);
+        let mut rehearsals = config.data_dirs.iter().map(|dir| dir.join(REHEARSAL));
+        if let Some(path) =
+            store.as_ref().and_then(|_| rehearsals.find(|path| fs::list(path).is_ok()))
+        {
+            warning!(
+                "This broker rehearses a restore, so it only reads the object store.",
+                uploads = path.display()
+            );
+            source = store.replace(Store::new(StoreConfig::of_directory(path)));
+        }
         let node = Self {
-            store: config.store.clone().map(Store::new),
-            cache_memory: CacheMemory::new(config.cache_bytes),
+            store,
+            source,
+            identity: StoreIdentity::default(),
+            is_clone: AtomicBool::new(false),
+            disputed: Mutex::default(),
+            cut_ms: AtomicI64::new(i64::MIN),
+            snapshots_fail_since_ms: Default::default(),
+            cache_memory: CacheMemory::new(config.remote.cache_bytes),
             copy_throttle: Throttle::default(),
             fetch_throttle: Throttle::default(),
             uploads: AtomicUsize::new(0),
@@ -86,6 +129,13 @@ impl RemoteNode {
         };
         let Some(store) = &node.store else { return Ok(Arc::new(node)) };
         let (bucket, location) = (Bucket::new(Arc::clone(store)), store.location());
+        for dir in &config.data_dirs {
+            // The probe writes, so it waits until the location has shown the recorded identity.
+            if notes::noted(&[dir], store_identity::NOTE).await.is_ok_and(|note| note.is_some()) {
+                info!("Tiered storage is enabled.", store = location);
+                return Ok(Arc::new(node));
+            }
+        }
         let probe = Box::pin(node.probe(&bucket));
         let error = match timer::before(Some(clock::now() + PROBE_TIMEOUT), probe).await {
             Some(Ok(())) => None,
@@ -106,12 +156,21 @@ impl RemoteNode {
         Ok(Arc::new(node))
     }
 
-    async fn probe(&self, bucket: &Bucket) -> Result<(), Failure> {
+    pub(crate) async fn probe(&self, bucket: &Bucket) -> Result<(), Failure> {
         if !self.is_probed.load(Relaxed) {
             bucket.probe(PROBE_PREFIX).await?;
             self.is_probed.store(true, Relaxed);
         }
         Ok(())
+    }
+
+    /// The URL of the store, for messages.
+    pub(crate) fn location(&self) -> String {
+        self.store.as_ref().map(|store| store.location()).unwrap_or_default()
+    }
+
+    pub(crate) fn disputed(&self) -> MutexGuard<'_, BTreeSet<TopicPartition>> {
+        self.disputed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The memory in which objects are assembled.
@@ -137,6 +196,7 @@ impl Remote {
             node,
             bucket: OnceCell::new(),
             cluster_id: OnceCell::new(),
+            source: OnceCell::new(),
             opened: RefCell::default(),
             failed: RefCell::default(),
             opening: Rc::default(),
@@ -145,6 +205,7 @@ impl Remote {
             reading: Rc::default(),
             bootstrapped: RefCell::default(),
             deleted_topics: RefCell::default(),
+            stored_commits: RefCell::default(),
             noting_deletions: Rc::default(),
             compacting: Rc::default(),
         }
@@ -160,7 +221,7 @@ impl Remote {
         let known = self.opened.borrow().clone();
         match known {
             Some((archive, _)) => Ok(archive),
-            None => self.open(Nanos(0), false).await,
+            None => self.open(None).await,
         }
     }
 
@@ -171,19 +232,44 @@ impl Remote {
 
     /// The archive for writing, after a check that this cluster has owned it since the given time.
     pub(crate) async fn writable(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
-        let archive = self.open(since, true).await?;
+        if self.node.is_clone.load(Relaxed) {
+            return Err(Failure::Fenced(Fenced::Cloned));
+        }
+        self.owned(since).await
+    }
+
+    /// The same, also for a clone.
+    pub(crate) async fn owned(&self, since: Nanos) -> Result<Rc<Archive>, Failure> {
+        let started = clock::now();
+        while self.node.identity.outcome().is_none() {
+            if clock::now() >= started + PROBE_TIMEOUT {
+                return Err(Failure::Ended);
+            }
+            timer::sleep(IDENTITY_POLL).await;
+        }
+        self.node.identity.outcome().transpose()?;
+        let archive = self.open(Some(since)).await?;
         if archive.is_fenced { Err(Failure::Fenced(Fenced::Restored)) } else { Ok(archive) }
     }
 
-    async fn open(&self, since: Nanos, writes: bool) -> Result<Rc<Archive>, Failure> {
+    /// This shard's client of the store.
+    pub(crate) fn bucket(&self) -> Result<&Rc<Bucket>, Failure> {
         let store = self.node.store.as_ref().ok_or(Failure::NoStore)?;
-        let cluster_id = self.cluster_id.get().ok_or(Failure::NoStore)?;
-        let bucket = self.bucket.get_or_init(|| Bucket::new(Arc::clone(store)));
+        Ok(self.bucket.get_or_init(|| Bucket::new(Arc::clone(store))))
+    }
+
+    /// Makes the next writer check the owner and the identity again.
+    pub(crate) fn doubt(&self) {
+        if let Some((_, writable_at)) = &mut *self.opened.borrow_mut() {
+            *writable_at = None;
+        }
+    }
+
+    async fn open(&self, writable_since: Option<Nanos>) -> Result<Rc<Archive>, Failure> {
         let turn = self.opening.take(());
         turn.come().await;
-        let is_probed = !writes || self.node.is_probed.load(Relaxed);
         if let Some((archive, _)) =
-            self.opened.borrow().as_ref().filter(|(_, at)| is_probed && *at >= since)
+            self.opened.borrow().as_ref().filter(|(_, at)| *at >= writable_since)
         {
             return Ok(Rc::clone(archive));
         }
@@ -194,15 +280,53 @@ impl Remote {
             return Err(failure.clone());
         }
         let opened = async {
-            let archive = Rc::new(Archive::open(Rc::clone(bucket), cluster_id).await?);
-            self.opened.replace(Some((Rc::clone(&archive), started)));
-            if writes {
-                self.node.probe(bucket).await?;
+            let archive = Rc::new(self.open_checked().await?);
+            self.opened.replace(Some((Rc::clone(&archive), None)));
+            if writable_since.is_some() {
+                if !archive.is_fenced {
+                    self.node.probe(&archive.bucket).await?;
+                }
+                self.opened.replace(Some((Rc::clone(&archive), Some(started))));
             }
             Ok::<_, Failure>(archive)
         };
         let opened = Box::pin(opened).await;
         self.failed.replace(opened.as_ref().err().map(|failure| (failure.clone(), clock::now())));
         opened
+    }
+
+    /// Opens the archive, and compares its identity with the confirmed one if there is one.
+    async fn open_checked(&self) -> Result<Archive, Failure> {
+        let cluster_id = self.cluster_id.get().ok_or(Failure::NoStore)?;
+        let (identity, location) = (&self.node.identity, self.node.location());
+        let is_confirmed = matches!(identity.outcome(), Some(Ok(_)));
+        let mut archive = match Archive::open(Rc::clone(self.bucket()?), cluster_id).await {
+            Err(Failure::Store(error)) if error.is_location_missing && is_confirmed => None,
+            opened => opened?,
+        };
+        if let Some((archive, store)) = archive.as_mut().zip(self.node.source.as_ref()) {
+            archive.source =
+                Some(Rc::clone(self.source.get_or_init(|| Bucket::new(Arc::clone(store)))));
+        }
+        let id = match identity.outcome() {
+            Some(Ok(id)) => id,
+            outcome => {
+                return archive.ok_or(outcome.and_then(Result::err).unwrap_or(Failure::Ended));
+            }
+        };
+        let found = match &archive {
+            Some(archive) => archive.identity().await?,
+            None => None,
+        };
+        let failure = match archive.zip(found) {
+            Some((archive, found)) if found.id == id => {
+                identity.on_match();
+                return Ok(archive);
+            }
+            Some(_) => store_identity::taken(&location, cluster_id),
+            None => store_identity::missing(&location, cluster_id, id),
+        };
+        identity.report(&failure);
+        Err(failure)
     }
 }

@@ -14,6 +14,13 @@ impl Shard {
             && self.image().by_id.get(&id.topic_id).is_some_and(|topic| topic.tiering.is_enabled)
     }
 
+    /// Whether this broker does the work that one broker does for all: it is the lowest unfenced one.
+    pub(crate) fn is_first_broker(&self) -> bool {
+        let image = self.image();
+        let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
+        !self.node.is_member() || first == Some(self.node.id())
+    }
+
     /// Whether another broker leads in this epoch, and no election counts on this replica.
     pub(crate) fn is_spare_replica(&self, id: TopicPartition, epoch: LeaderEpoch) -> bool {
         let (image, me) = (self.image(), self.node.id());
@@ -25,12 +32,18 @@ impl Shard {
         })
     }
 
-    /// Whether an empty follower must look at the bucket before it fetches the whole history.
+    /// Whether tiering is off, and this replica still depends on the bucket.
+    pub(crate) fn lacks_local_records(&self, hosted: &HostedPartition) -> bool {
+        hosted.log_start() < hosted.log.log_start() && !self.is_tiered(hosted.id)
+    }
+
+    /// Whether a follower must not fetch yet. An empty one looks at the bucket before it fetches the
+    /// whole history, and one that lacks local records may have to start again.
     pub(crate) fn awaits_bootstrap(&self, hosted: &HostedPartition, epoch: LeaderEpoch) -> bool {
         hosted.tier.has_store
-            && hosted.log.log_end() == Offset::ZERO
             && hosted.tier.compared_in.get() != Some(epoch)
-            && self.is_tiered(hosted.id)
+            && (hosted.log.log_end() == Offset::ZERO && self.is_tiered(hosted.id)
+                || self.lacks_local_records(hosted))
             && self.is_spare_replica(hosted.id, epoch)
     }
 

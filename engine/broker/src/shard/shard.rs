@@ -17,7 +17,7 @@ use crate::observe::topic_traffic::TopicTraffic;
 use crate::partitions::hosted_partition::{Host, HostedPartition, IdleFollower, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::partitions::producer_state::ProducerState;
-use crate::partitions::remote_log::Tier;
+use crate::partitions::remote_log::{Recorded, Tier};
 use crate::partitions::replicated::Change;
 use crate::quotas::client::{running_client, spawn_for};
 use crate::shard::catalogue::Catalogue;
@@ -442,14 +442,15 @@ impl Shard {
                 let Some(Opened { id, log, recovered }) = next else { break };
                 let name = partition_name(&self.image(), id);
                 log_recovery(&name, log.log_end(), &recovered);
-                let start = Box::pin(Tier::recover(&log, &name)).await.unwrap_or_else(|error| {
+                let recovery = Box::pin(Tier::recover(&log, &name, self.is_tiered(id)));
+                let start = recovery.await.unwrap_or_else(|error| {
                     error!(
                         "Failed to recover a tiered log; the partition is offline.",
                         partition = name,
                         error = error
                     );
                     log.set_offline();
-                    None
+                    Recorded::default()
                 });
                 let limit = self.node.config.producer_ids_max;
                 let producers = ProducerState::recover(&log, &name, limit).await;
@@ -478,9 +479,13 @@ impl Shard {
         topic: &TopicImage,
         log: Rc<Log>,
         producers: ProducerState,
-        recorded_start: Option<Offset>,
+        recorded: Recorded,
     ) {
-        let (role, start) = (self.node.first_role(), recorded_start.unwrap_or(log.log_start()));
+        let role = if recorded.is_truncated { Role::Follows } else { self.node.first_role() };
+        let start = recorded.start.unwrap_or(log.log_start());
+        if start < log.log_start() && !recorded.is_start_missing {
+            self.node.remote.identity.on_evicted_log();
+        }
         // Never below an epoch that is in the log: a superblock may have been restored from an older copy. What is
         // copied goes on in the epoch that it has.
         let step = i32::from(role == Role::Leads);
@@ -502,7 +507,7 @@ impl Shard {
         };
         producers.borrow_mut().set_limit(self.node.config.producer_ids_max);
         let name = format!("{}-{}", topic.name, id.partition).into();
-        let tier = Tier::new(self.node.tiers(), recorded_start);
+        let tier = Tier::new(self.node.tiers(), recorded);
         let hosted = HostedPartition::new(name, leader, log, producers, tier, topic.flushing, role);
         let hosted = Rc::new(hosted);
         self.change_hosted().insert(id, Rc::clone(&hosted));
@@ -625,7 +630,9 @@ impl Shard {
         for &id in new {
             let topic = &image.by_id[&id.topic_id];
             match self.logs.create(id, topic.log) {
-                Ok(log) => self.serve(id, topic, log, ProducerState::default(), None),
+                Ok(log) => {
+                    self.serve(id, topic, log, ProducerState::default(), Recorded::default())
+                }
                 Err(error) => result = Err(error),
             }
             slice.rest().await;
@@ -697,7 +704,7 @@ impl Shard {
         let topic = &image.by_id[&id.topic_id];
         let created = self.logs.create(id, topic.log);
         made?;
-        self.serve(id, topic, created?, ProducerState::default(), None);
+        self.serve(id, topic, created?, ProducerState::default(), Recorded::default());
         Ok(())
     }
 

@@ -413,6 +413,18 @@ impl Log {
             .collect()
     }
 
+    /// The offset below which records may have been removed by compaction, or have replaced others.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub async fn compacted_end(&self) -> Result<Offset, StorageError> {
+        let cleaned_to = self.cleaned_to().await?;
+        let state = self.state.borrow();
+        assert!(!state.segments.is_empty(), "a log has a segment");
+        let last = state.segments.windows(2).rfind(|pair| pair[0].compacted.is_some());
+        Ok(last.map_or(cleaned_to, |pair| pair[1].base.max(cleaned_to)))
+    }
+
     /// Up to where it was compacted.
     ///
     /// # Errors

@@ -57,10 +57,11 @@ impl Log {
         state.epochs.end_of(asked, start.min(state.log_end), state.log_end)
     }
 
-    /// Whether `load_beside` may find this file.
+    /// Whether `load_beside` may find each of these files.
     #[must_use]
-    pub fn has_beside(&self, name: &str) -> bool {
-        fs::list(&self.dir()).ok().is_none_or(|names| names.iter().any(|one| one == name))
+    pub fn has_beside<const N: usize>(&self, wanted: [&str; N]) -> [bool; N] {
+        let names = fs::list(&self.dir()).ok();
+        wanted.map(|name| names.as_ref().is_none_or(|names| names.iter().any(|one| one == name)))
     }
 
     /// Takes the log offline until the next start, because its content cannot be trusted.

@@ -160,7 +160,20 @@ impl Log {
         self.replace_beside(name, bytes).await
     }
 
-    /// The same, for whoever flushes.
+    /// Removes a file beside the segments durably, if it exists.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub async fn remove_beside(&self, name: &str) -> Result<(), StorageError> {
+        assert!(!name.ends_with(".log"), "a segment is not beside the log");
+        let _beside = Beside::begin(self).await;
+        if self.is_deleted() {
+            return Err(StorageError::Offline);
+        }
+        crate::directory::notes::remove(&self.dir(), name).await
+    }
+
+    /// As `store_beside`, for whoever flushes.
     pub(super) async fn replace_beside(
         &self,
         name: &str,

@@ -199,6 +199,10 @@ fn files_of(dir: &Path) -> Result<SegmentFiles, StorageError> {
     Ok(SegmentFiles::of(&names))
 }
 
+/// An empty file beside the segments of a log that `mend` has truncated. The next start removes it,
+/// after a tiered partition has taken back what the bucket has.
+pub const TRUNCATED_FILE: &str = "truncated";
+
 /// What an operator gave up of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GivenUp {
@@ -224,8 +228,7 @@ pub async fn mend(
     let start = found.start_of(0);
     let journal = Journal::new(data_dir, 0, JOURNAL_FILE_BYTES, true, start);
     let home = LogDir::new(data_dir, true, &cache, Some(Rc::clone(&journal)), Arc::default());
-    let mut kept = Vec::new();
-    let mut logs = Vec::new();
+    let (mut kept, mut logs) = (Vec::new(), Vec::new());
     let root = data_dir.join("partitions");
     let names = fs::list(&root).map_err(|error| StorageError::of(&root, "list", &error))?;
     for partition in names.iter().filter_map(|name| TopicPartition::parse(name)) {
@@ -242,6 +245,7 @@ pub async fn mend(
             Some(GivenUp::FromDamage) => {
                 // The journal may have mended the end: what is cut is looked for again, as far as the log must go.
                 let dir = home.partition_path(partition);
+                notes::put(&[&dir], TRUNCATED_FILE, "").await?;
                 let known = PartitionNotes { missed_below: Some(notes.durable()), ..bare.clone() };
                 let mut ignored = Examined::default();
                 let again =

@@ -77,6 +77,16 @@ impl Logged {
 
     /// Stops the broker with SIGTERM, asserts that it exits cleanly, and returns its log.
     pub(crate) fn stop(mut self) -> String {
+        self.terminate()
+    }
+
+    /// What it has logged so far.
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap()
+    }
+
+    /// As `stop`, for a process that the test replaces afterwards.
+    pub(crate) fn terminate(&mut self) -> String {
         runtime::process::terminate(self.child.id());
         let status = self.child.wait().unwrap();
         let log = std::fs::read_to_string(&self.log).unwrap();

@@ -59,5 +59,6 @@ mod three_nodes;
 mod tiered_broker;
 mod tiered_compaction;
 mod tiering;
+mod tiering_operators;
 mod transactions;
 mod zero_copy;

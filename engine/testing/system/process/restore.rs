@@ -17,21 +17,21 @@ const AUTHORIZER: &str =
 const FENCED: &str = "weir_remote_partitions_stalled{reason=\"fenced\"}";
 
 /// The exit code, the standard output and the standard error of `weir`.
-fn weir(line: &str) -> (i32, String, String) {
+pub(crate) fn weir(line: &str) -> (i32, String, String) {
     let output = Command::new(WEIR).args(line.split_whitespace()).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
 #[track_caller]
-fn admin(broker: &TieredBroker, line: &str) -> String {
+pub(crate) fn admin(broker: &TieredBroker, line: &str) -> String {
     let (code, out, error) = weir(&format!("{line} -b {}", broker.process.address));
     assert_eq!(code, 0, "{line}: {error}");
     out
 }
 
 /// Runs `weir remote` with the bucket in `home`, for the directory `data` in `target`.
-fn remote(line: &str, home: &Path, target: &Path) -> (i32, String, String) {
+pub(crate) fn remote(line: &str, home: &Path, target: &Path) -> (i32, String, String) {
     let (home, target) = (home.display(), target.display());
     weir(&format!(
         "remote {line} --weir.remote.storage.url file://{home}/bucket --log.dirs {target}/data"
@@ -39,7 +39,7 @@ fn remote(line: &str, home: &Path, target: &Path) -> (i32, String, String) {
 }
 
 #[track_caller]
-fn report(line: &str, home: &Path, target: &Path, expected_code: i32) -> Value {
+pub(crate) fn report(line: &str, home: &Path, target: &Path, expected_code: i32) -> Value {
     let (code, out, error) = remote(&format!("{line} --format json"), home, target);
     assert_eq!(code, expected_code, "{out}{error}");
     serde_json::from_str(&out).unwrap()
@@ -47,39 +47,39 @@ fn report(line: &str, home: &Path, target: &Path, expected_code: i32) -> Value {
 
 /// The one line with which a restore refuses.
 #[track_caller]
-fn refused(flags: &str, home: &Path, target: &Path) -> String {
+pub(crate) fn refused(flags: &str, home: &Path, target: &Path) -> String {
     let (code, out, error) = remote(&format!("restore {flags}"), home, target);
     assert_eq!((code, &*out, error.lines().count()), (1, "", 1), "{error}");
     error
 }
 
 /// The names under one kind in a list of a restore's report.
-fn names(report: &Value, list: &str, kind: &str) -> Value {
+pub(crate) fn names(report: &Value, list: &str, kind: &str) -> Value {
     let found = report[list].as_array().unwrap().iter().find(|loss| loss["kind"] == kind);
     found.map_or(Value::Null, |loss| loss["names"].clone())
 }
 
-fn end_offset(report: &Value, topic: &str) -> i64 {
+pub(crate) fn end_offset(report: &Value, topic: &str) -> i64 {
     let partitions = report["partitions"].as_array().unwrap();
     partitions.iter().find(|one| one["topic"] == topic).unwrap()["end_offset"].as_i64().unwrap()
 }
 
-fn settings(home: &Path, more: &str) -> String {
+pub(crate) fn settings(home: &Path, more: &str) -> String {
     format!("{} {SNAPSHOTS} {more}", directory_store(home))
 }
 
 /// Starts a broker with the tiered topic `t`.
-fn source(more: &str) -> TieredBroker {
+pub(crate) fn source(more: &str) -> TieredBroker {
     let mut broker = TieredBroker::start(|home| settings(home, more));
     assert_eq!(broker.create("t", TIERED), Ok(()));
     broker
 }
 
 /// Restores the bucket in `home`, and starts the broker, which expects the records of `before`.
-fn restored(home: &Path, before: &TieredBroker, more: &str) -> (TieredBroker, Value) {
+pub(crate) fn restored(home: &Path, before: &TieredBroker, more: &str) -> (TieredBroker, Value) {
     let mut result = Value::Null;
     let mut broker = TieredBroker::start(|target| {
-        result = report("restore", home, target, 0);
+        result = report("restore --force", home, target, 0);
         settings(home, more)
     });
     let end = end_offset(&result, "t");
@@ -89,12 +89,12 @@ fn restored(home: &Path, before: &TieredBroker, more: &str) -> (TieredBroker, Va
 }
 
 /// The files below the bucket in `home` with their content.
-fn bucket(home: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub(crate) fn bucket(home: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let read = |path: PathBuf| Some((path.clone(), std::fs::read(path).ok()?));
     files(&home.join("bucket")).into_iter().filter_map(read).collect()
 }
 
-fn file_named(home: &Path, ending: &str) -> PathBuf {
+pub(crate) fn file_named(home: &Path, ending: &str) -> PathBuf {
     files(&home.join("bucket")).into_iter().find(|path| path.ends_with(ending)).unwrap()
 }
 
@@ -108,20 +108,20 @@ fn snapshots(home: &Path) -> String {
 }
 
 #[track_caller]
-fn await_snapshot(home: &Path, text: &str) {
+pub(crate) fn await_snapshot(home: &Path, text: &str) {
     until(&format!("a snapshot with {text}"), || snapshots(home).contains(text));
 }
 
-fn await_upload(broker: &mut TieredBroker, offset: i64) {
+pub(crate) fn await_upload(broker: &mut TieredBroker, offset: i64) {
     until("the upload", || broker.offset(LATEST_TIERED) >= offset);
 }
 
-fn kill(broker: &mut TieredBroker) {
+pub(crate) fn kill(broker: &mut TieredBroker) {
     broker.process.child.kill().unwrap();
     broker.process.child.wait().unwrap();
 }
 
-fn flip_bit(path: &Path, position: impl FnOnce(usize) -> usize) {
+pub(crate) fn flip_bit(path: &Path, position: impl FnOnce(usize) -> usize) {
     let mut bytes = std::fs::read(path).unwrap();
     let at = position(bytes.len());
     bytes[at] ^= 1;
@@ -204,6 +204,7 @@ fn a_restore_fences_the_running_broker_and_its_successor_continues() {
     assert_eq!(old.alter_resource((4, ""), "log.segment.bytes=7654321"), Ok(()));
     ["of-local", "7654321"].iter().for_each(|text| await_snapshot(home, text));
 
+    assert!(refused("", home, &home.join("unused")).contains("is still running"));
     let (mut new, result) = restored(home, &old, AUTHORIZER);
     let end = end_offset(&result, "t");
     assert!((151..202).contains(&end), "{result:#}");
@@ -276,7 +277,7 @@ fn a_cluster_is_restored_without_its_deleted_topics_and_forms_a_cluster_again() 
     let snapshot = file_named(home, "state/metadata");
     let outdated = std::fs::read(&snapshot).unwrap();
     admin(&old, "topic delete gone");
-    let is_marker = |path: &PathBuf| path.parent().unwrap().ends_with("deleted");
+    let is_marker = |path: &PathBuf| path.parent().unwrap().ends_with("trash");
     until("the marker", || files(&home.join("bucket")).iter().any(is_marker));
     let dry_run = || report("restore --dry-run", home, &home.join("unused"), 0);
     until("the new log start offset", || dry_run()["partitions"][0]["start_offset"] == 25);
@@ -354,8 +355,8 @@ fn a_broker_that_has_lost_its_disk_keeps_the_snapshot_of_its_predecessor() {
     let mut empty = TieredBroker::start(|_| settings(home, SAME_ID));
     assert_eq!(empty.create("t", ""), Ok(()));
     commit(&mut empty, "late", "t", 0);
-    await_snapshot(home, "late");
-    assert!(empty.process.stop().contains("run `weir remote restore`"));
+    until("the warning", || empty.process.log().contains("run `weir remote restore`"));
+    assert!(!snapshots(home).contains("late"));
     let (mut new, _) = restored(home, &old, "");
     assert!(new.written.len() > 80 && committed(&mut new, "late").is_none());
     new.assert_reads_from(0);

@@ -270,7 +270,10 @@ fn records_that_were_deleted_inside_an_object_never_return() {
 
 #[test]
 fn a_deleted_topic_leaves_only_its_head_and_a_marker() {
-    let mut broker = TieredBroker::with_topic();
+    let directory_store =
+        |dir: &std::path::Path| directory_store(dir) + " weir.remote.deleted.topic.retention.ms=0";
+    let mut broker = TieredBroker::start(directory_store);
+    assert_eq!(broker.create("t", TIERED), Ok(()));
     broker.write(20);
     broker.await_eviction();
     let partition = broker.objects()[0].1.parent().unwrap().to_owned();

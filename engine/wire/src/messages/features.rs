@@ -8,6 +8,7 @@ use model::varint::put_unsigned;
 const TAG_SUPPORTED: u32 = 0;
 const TAG_EPOCH: u32 = 1;
 const TAG_FINALIZED: u32 = 2;
+const TAG_STORE_ID: u32 = 10_000;
 /// Before this version clients choke on a supported level of 0 (KAFKA-17011).
 const LEVEL_ZERO_SINCE: i16 = 4;
 message! {
@@ -45,7 +46,12 @@ pub struct ApiVersionsResponse {
     pub features: Vec<Feature>,
     /// Since which offset of the cluster's metadata they are; not read.
     pub features_epoch: i64,
+    /// Weir's own tagged field: what the broker has recorded of its object store's identity.
+    pub store_id: Option<String>,
 }
+
+/// The client software name with which a broker asks another for `ApiVersionsResponse::store_id`.
+pub const ASKS_FOR_STORE_ID: &str = "weir-store-id";
 
 impl Message for ApiVersionsResponse {
     const KEY: ApiKey = ApiKey::ApiVersions;
@@ -107,6 +113,9 @@ impl Field for ApiVersionsResponse {
             }
             tag(TAG_FINALIZED, bytes);
         }
+        if let Some(id) = &self.store_id {
+            tag(TAG_STORE_ID, id.as_bytes().to_vec());
+        }
         put_unsigned(out, tags.len() as u64);
         for (number, bytes) in tags {
             put_unsigned(out, u64::from(number));
@@ -119,7 +128,7 @@ impl Field for ApiVersionsResponse {
         let error_code = i16::read(reader, version)?;
         let api_keys = Vec::read(reader, version)?;
         let throttle_time_ms = if version.number >= 1 { i32::read(reader, version)? } else { 0 };
-        let mut features = Vec::new();
+        let (mut features, mut store_id) = (Vec::new(), None);
         let tags = if version.flexible { reader.unsigned()? } else { 0 };
         for _ in 0..tags {
             let tag = reader.unsigned()?;
@@ -127,9 +136,11 @@ impl Field for ApiVersionsResponse {
             let mut inside = Reader::new(reader.take(length)?);
             if tag == TAG_FINALIZED {
                 features = in_force(&mut inside)?;
+            } else if tag == TAG_STORE_ID {
+                store_id = Some(String::from_utf8_lossy(inside.take(length)?).into_owned());
             }
         }
-        Ok(Self { error_code, api_keys, throttle_time_ms, features, features_epoch: 0 })
+        Ok(Self { error_code, api_keys, throttle_time_ms, features, features_epoch: 0, store_id })
     }
 
     #[cfg(test)]
@@ -140,6 +151,7 @@ impl Field for ApiVersionsResponse {
             throttle_time_ms: if version.number >= 1 { i32::sample(random, version) } else { 0 },
             features: Vec::new(),
             features_epoch: 0,
+            store_id: None,
         }
     }
 }

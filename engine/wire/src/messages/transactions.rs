@@ -127,7 +127,8 @@ message! {
     }
 }
 message! {
-    /// A marker to write.
+    /// A marker to write. `decided_ms` is Weir's own tagged field, which other brokers ignore: the
+    /// time at which the coordinator decided the transaction.
     WritableTxnMarker {
         producer_id: i64 = 0, _,
         producer_epoch: i16 = 0, _,
@@ -135,6 +136,7 @@ message! {
         topics: Vec<WritableTxnMarkerTopic> = Vec::new(), _,
         coordinator_epoch: i32 = 0, _,
         transaction_version: i8 = 0, 2..,
+        decided_ms: i64 = -1, 2.. in 10000,
     }
 }
 message! {

@@ -71,5 +71,11 @@ pub(crate) fn handle(
         let error_code = ErrorCode::InvalidRequest.code();
         return Ok((request.version, ApiVersionsResponse { error_code, ..Default::default() }));
     }
+    let node = topics.node();
+    if asked.client_software_name == wire::messages::ASKS_FOR_STORE_ID && node.tiers() {
+        // An empty text says that the broker has not read its record yet.
+        let claim = node.remote.identity.claim();
+        response.store_id = Some(claim.map(|claim| claim.to_string()).unwrap_or_default());
+    }
     Ok((request.version, response))
 }

@@ -19,6 +19,12 @@ use wire::messages::{
 /// "Everything that consumers may see."
 const HIGH_WATERMARK: i64 = -1;
 
+/// Whether a tiered partition has lost the records below an offset, and consumers cannot get past them.
+async fn is_lost(held: Partitions<'_>, id: model::TopicPartition, offset: i64) -> bool {
+    let lost_below = held.look_at_replica(id, |hosted| hosted.tier.lost_below.get()).await;
+    lost_below.is_ok_and(|below| (1..=below.0).contains(&offset))
+}
+
 pub(crate) async fn handle(
     held: Partitions<'_>,
     request: &Request,
@@ -39,7 +45,10 @@ pub(crate) async fn handle(
                     Err(ErrorCode::InvalidTopicException)
                 }
                 // What a key's newest value is would change.
-                Some(_) if named.is_some_and(|topic| topic.only_compacts) => {
+                Some(id)
+                    if named.is_some_and(|topic| topic.only_compacts)
+                        && !is_lost(held, id, asked.offset).await =>
+                {
                     Err(ErrorCode::PolicyViolation)
                 }
                 Some(id) => {

@@ -41,15 +41,8 @@ pub(crate) async fn handle(
     let may_copy =
         || held.is_for_brokers(request) && authorizer.may_on_cluster(Operation::ClusterAction);
     let reader = (asked.isolation_level == READ_COMMITTED, asked.replica_id >= 0 && may_copy());
-    // Topics by number: a name may be long, and is not kept for each of its partitions.
-    let numbers: Vec<usize> = {
-        let mut known: BTreeMap<&str, usize> = BTreeMap::new();
-        let numbers = asked.topics.iter().map(|topic| {
-            let next = known.len();
-            *known.entry(&topic.name).or_insert(next)
-        });
-        numbers.collect()
-    };
+    let asks_any_replica = asked.replica_id == crate::cluster::peers::ANY_REPLICA;
+    let numbers = topic_numbers(&asked.topics);
     let named = asked.topics.iter().zip(&numbers).flat_map(|(topic, number)| {
         topic.partitions.iter().map(|asked| (*number, asked.partition_index))
     });
@@ -80,6 +73,9 @@ pub(crate) async fn handle(
             let known = image.topic(&topic.name).and_then(|t| t.partition(asked.partition_index));
             let index = asked.partition_index;
             let mut answer = match known {
+                Some(id) if asks_any_replica && asked.timestamp == EARLIEST_LOCAL => {
+                    held.look_at_replica(id, local_start).await.unwrap_or_else(refused)
+                }
                 Some(id) => {
                     let found = held.at_owner(id, move |tiers, hosted| async move {
                         look_up_until(&tiers, &hosted, asked, reader, deadline).await
@@ -97,6 +93,22 @@ pub(crate) async fn handle(
         }
     }
     Ok(ListOffsetsResponse { topics, ..Default::default() })
+}
+
+/// Numbers the topics, because a name may be long and is not kept for each of its partitions.
+fn topic_numbers(topics: &[ListOffsetsTopic]) -> Vec<usize> {
+    let mut known: BTreeMap<&str, usize> = BTreeMap::new();
+    let numbers = topics.iter().map(|topic| {
+        let next = known.len();
+        *known.entry(&topic.name).or_insert(next)
+    });
+    numbers.collect()
+}
+
+fn local_start(hosted: &HostedPartition) -> ListOffsetsPartitionResponse {
+    let start = hosted.log.log_start().max(hosted.log_start());
+    let leader_epoch = hosted.log.epoch_of(start);
+    ListOffsetsPartitionResponse { offset: start.0, leader_epoch, ..Default::default() }
 }
 
 /// An answer, in words that a client of this version knows.

@@ -57,6 +57,8 @@ async fn mark(
         commit: asked.transaction_result,
         coordinator_epoch: asked.coordinator_epoch,
     };
+    let decided_ms = Some(asked.decided_ms).filter(|ms| *ms >= 0);
+    let marker = (marker, decided_ms.unwrap_or_else(runtime::clock::unix_ms));
     let known = |index: &i32| image.topic(&topic.name)?.partition(*index);
     let found: Vec<_> = topic.partition_indexes.iter().filter_map(known).collect();
     let mut results = partitions.mark(marker, asked.transaction_version, found).await.into_iter();

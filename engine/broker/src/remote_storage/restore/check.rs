@@ -9,6 +9,7 @@ use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};
 use object_store::ErrorKind;
+use remote_storage::cut::{Evidence, StoredCut};
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, read_owner};
 use remote_storage::snapshot_format::{Header, MetadataEntry, OffsetsEntry};
@@ -72,10 +73,12 @@ impl Checker<'_> {
 
     async fn check_all(&self) -> Result<(), Failure> {
         self.check_alias().await?;
+        self.check_cut().await?;
         // The prefixes come first, so that the snapshot is more likely to name a new topic.
         let prefixes = self.source.topics().await?;
         let topics = self.check_snapshots().await?;
-        let deleted = self.source.deleted_topics().await?;
+        let mut deleted = self.source.deleted_topics().await?;
+        deleted.extend(self.source.trash().await?.into_iter().map(|(id, _)| id));
         let list = async |topic: TopicId| self.source.partitions(topic).await;
         let ids = for_each(prefixes, PARTITIONS_AT_ONCE * OBJECTS_AT_ONCE, list).await?;
         let check = async |id: TopicPartition| {
@@ -92,6 +95,20 @@ impl Checker<'_> {
                            leave it out";
             self.add(Severity::Warning, &self.source.archive.layout.topic_prefix(*id), problem);
         }
+        Ok(())
+    }
+
+    async fn check_cut(&self) -> Result<(), Failure> {
+        let archive = &self.source.archive;
+        let mut corrupt = Evidence::read(archive, archive.generation).await?.corrupt;
+        for read in [archive.identity().await.map(drop), StoredCut::read(archive).await.map(drop)] {
+            match read {
+                Err(Failure::Corrupt(key)) if !corrupt.contains(&key) => corrupt.push(key),
+                Err(Failure::Corrupt(_)) => {}
+                other => other?,
+            }
+        }
+        corrupt.iter().for_each(|key| self.add(Severity::Fault, key, "the object is corrupt"));
         Ok(())
     }
 
@@ -176,7 +193,14 @@ impl Checker<'_> {
         let sizes: BTreeMap<&str, u64> = listed.iter().map(|one| (&*one.key, one.bytes)).collect();
         let verify = async |entry: &Entry| {
             let size = sizes.get(&*layout.object(id, entry.name)).copied();
-            let problem = self.check_object(id, entry, size, entry.end == head.end).await?;
+            let problem = check_object(
+                &self.source.archive,
+                id,
+                entry,
+                size,
+                (entry.end == head.end, self.deep),
+            )
+            .await?;
             Ok(problem.map(|problem| (*entry, problem)))
         };
         let faulty = for_each(&head.entries, OBJECTS_AT_ONCE, verify).await?;
@@ -215,50 +239,50 @@ impl Checker<'_> {
         report.bytes += head.entries.iter().map(Entry::object_bytes).sum::<u64>();
         Ok(has_objects)
     }
+}
 
-    /// Returns the first problem of an object. A restore needs the producer state of the last one.
-    async fn check_object(
-        &self,
-        id: TopicPartition,
-        entry: &Entry,
-        size: Option<u64>,
-        is_last: bool,
-    ) -> Result<Option<String>, Failure> {
-        const MISSING: &str = "the object is missing";
-        let (archive, expected) = (&self.source.archive, entry.object_bytes());
-        match size {
-            None => return Ok(Some(MISSING.to_owned())),
-            Some(size) if size != expected => {
-                return Ok(Some(format!("the object has {size} bytes instead of {expected}")));
-            }
-            Some(_) => {}
+/// Returns the first problem of an object. A restore needs the producer state of the last one.
+pub(super) async fn check_object(
+    archive: &Archive,
+    id: TopicPartition,
+    entry: &Entry,
+    size: Option<u64>,
+    (is_last, deep): (bool, bool),
+) -> Result<Option<String>, Failure> {
+    const MISSING: &str = "the object is missing";
+    let expected = entry.object_bytes();
+    match size {
+        None => return Ok(Some(MISSING.to_owned())),
+        Some(size) if size != expected => {
+            return Ok(Some(format!("the object has {size} bytes instead of {expected}")));
         }
-        let mut part = "the footer".to_owned();
-        let verified = async {
-            let footer = archive.footer(id, entry).await?;
-            if self.deep || is_last {
-                part = "the producer state".to_owned();
-                archive.producers(id, entry).await?;
-            }
-            for chunks in footer.chunks.chunks(CHUNKS_PER_REQUEST).filter(|_| self.deep) {
-                for (chunk, bytes) in chunks.iter().zip(archive.chunks(id, entry, chunks).await?) {
-                    if !bytes.is_ok_and(|bytes| has_valid_batches(chunk, &bytes)) {
-                        part = format!("the chunk at offset {}", chunk.base);
-                        return Err(Failure::Corrupt(String::new()));
-                    }
+        Some(_) => {}
+    }
+    let mut part = "the footer".to_owned();
+    let verified = async {
+        let footer = archive.footer(id, entry).await?;
+        if deep || is_last {
+            part = "the producer state".to_owned();
+            archive.producers(id, entry).await?;
+        }
+        for chunks in footer.chunks.chunks(CHUNKS_PER_REQUEST).filter(|_| deep) {
+            for (chunk, bytes) in chunks.iter().zip(archive.chunks(id, entry, chunks).await?) {
+                if !bytes.is_ok_and(|bytes| has_valid_batches(chunk, &bytes)) {
+                    part = format!("the chunk at offset {}", chunk.base);
+                    return Err(Failure::Corrupt(String::new()));
                 }
             }
-            Ok(())
-        };
-        let verified = verified.await;
-        match verified {
-            Ok(()) => Ok(None),
-            Err(Failure::Corrupt(_)) => Ok(Some(format!("{part} is corrupt"))),
-            Err(Failure::Store(error)) if error.kind == ErrorKind::NotFound => {
-                Ok(Some(MISSING.to_owned()))
-            }
-            Err(failure) => Err(failure),
         }
+        Ok(())
+    };
+    let verified = verified.await;
+    match verified {
+        Ok(()) => Ok(None),
+        Err(Failure::Corrupt(_)) => Ok(Some(format!("{part} is corrupt"))),
+        Err(Failure::Store(error)) if error.kind == ErrorKind::NotFound => {
+            Ok(Some(MISSING.to_owned()))
+        }
+        Err(failure) => Err(failure),
     }
 }
 

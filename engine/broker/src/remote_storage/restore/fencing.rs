@@ -1,20 +1,23 @@
 //! Takes a directory of the bucket away from its cluster: the `owner`, the snapshots and the heads.
 //!
 //! Each of them gets the next generation by compare-and-swap, after which every write of the source
-//! cluster to it fails, including one that is in flight.
+//! cluster to it fails, including one that is in flight. A rehearsal writes the same objects to a store
+//! of its own instead.
 
 use crate::partitions::remote_log;
+use crate::remote_storage::restore::cut::Cut;
 use crate::remote_storage::restore::source::Source;
 use crate::remote_storage::restore::survey::Extent;
-use model::{LeaderEpoch, TopicPartition};
-use object_store::ErrorKind;
+use model::{LeaderEpoch, TopicId, TopicPartition};
+use object_store::{Bucket, ErrorKind};
 use partition::{Aborted, Producers};
+use remote_storage::cut::StoredCut;
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, StoredHead, read_owner};
-use remote_storage::snapshot_format::{Stamp, put_entry};
+use remote_storage::snapshot_format::{Stamp, content_of};
 use remote_storage::snapshot_slot::Slot;
-use remote_storage::{Head, Layout, Owner, Writer};
-use runtime::{random, timer};
+use remote_storage::{Head, Identity, Layout, Owner, Writer};
+use runtime::{clock, random, timer};
 use serde::Serialize;
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,7 +27,8 @@ const ATTEMPTS: u32 = 8;
 const BACKOFF: Duration = Duration::from_millis(150);
 
 /// The directory, once the restored cluster owns it.
-pub(super) struct Takeover {
+pub(super) struct Takeover<'a> {
+    source: &'a Source,
     pub(super) archive: Archive,
     owner: Owner,
     writer: Writer,
@@ -50,14 +54,18 @@ fn overtaken(by: &str) -> Failure {
     ))
 }
 
-impl Takeover {
+impl<'a> Takeover<'a> {
     /// Raises the generation in the source's `owner`, and points the new cluster id to that directory.
+    /// With the store of a rehearsal, all writes go there.
     pub(super) async fn start(
-        source: &Source,
-        cluster_id: &str,
-        epoch: LeaderEpoch,
+        source: &'a Source,
+        (cluster_id, epoch): (&str, LeaderEpoch),
+        rehearsal: Option<Rc<Bucket>>,
     ) -> Result<Self, Failure> {
-        let (bucket, layout) = (Rc::clone(&source.archive.bucket), source.archive.layout.clone());
+        let read_only = rehearsal.as_ref().map(|_| Rc::clone(&source.archive.bucket));
+        let version = Some(&source.version).filter(|_| rehearsal.is_none());
+        let bucket = rehearsal.unwrap_or_else(|| Rc::clone(&source.archive.bucket));
+        let layout = source.archive.layout.clone();
         let (home, generation) =
             (source.owner.home.clone(), source.owner.generation.saturating_add(1));
         let owner = Owner { home, cluster_id: cluster_id.to_owned(), generation };
@@ -67,7 +75,7 @@ impl Takeover {
             Some((current, _)) if current == owner => Ok(()),
             Some((current, _)) if current != source.owner => Err(overtaken(&current.cluster_id)),
             _ => {
-                bucket.swap(&layout.owner(), &bytes, Some(&source.version)).await?;
+                bucket.swap(&layout.owner(), &bytes, version).await?;
                 Ok(())
             }
         })
@@ -79,10 +87,34 @@ impl Takeover {
         .await?;
         let writer = Writer { generation, epoch, token: random::seed() };
         Ok(Self {
-            archive: Archive { bucket, layout, generation, is_fenced: false },
+            source,
+            archive: Archive { bucket, layout, generation, is_fenced: false, source: read_only },
             owner,
             writer,
         })
+    }
+
+    /// The id of the directory's identity, which is created if it is missing.
+    pub(super) async fn identity(&self) -> Result<TopicId, Failure> {
+        retry(async || match self.archive.identity().await? {
+            Some(identity) => Ok(identity.id),
+            None => Ok(self.archive.create_identity(Identity::random_id()).await?.id),
+        })
+        .await
+    }
+
+    /// Stores the cut, so that the source cannot compact past it and a repeated restore finds it.
+    /// Returns false if the source has advanced it meanwhile.
+    pub(super) async fn store_cut(&self, cut: &Cut) -> Result<bool, Failure> {
+        retry(async || {
+            let stored = StoredCut::read_to_replace(&self.archive).await?;
+            if cut.ms.is_some() && stored.ms > cut.ms {
+                return Ok(false);
+            }
+            let ms = cut.ms.unwrap_or_else(|| clock::unix_ms().max(stored.ms.unwrap_or(0)));
+            stored.replace(&self.archive, ms).await.map(|()| true)
+        })
+        .await
     }
 
     /// Replaces a snapshot with one that the restored cluster may overwrite, and the source may not.
@@ -92,8 +124,7 @@ impl Takeover {
         taken_ms: i64,
         entries: &[impl Serialize],
     ) -> Result<(), Failure> {
-        let (mut content, mut slot) = (Vec::new(), Slot::default());
-        entries.iter().for_each(|entry| put_entry(&mut content, entry));
+        let (content, mut slot) = (content_of(entries), Slot::default());
         let stamp = Stamp { generation: self.owner.generation, ..Stamp::default() };
         retry(async || slot.write(&self.archive.bucket, key, (stamp, taken_ms), &content).await)
             .await
@@ -106,17 +137,22 @@ impl Takeover {
     ) -> Result<StoredHead, Failure> {
         retry(async || {
             let before = self.archive.head(id).await?;
-            let mut head = Head::clone(&before.head);
+            let mut head = match before.version.is_none() && self.archive.source.is_some() {
+                true => Head::clone(&*self.source.archive.head(id).await?.head),
+                false => Head::clone(&before.head),
+            };
             change(&mut head);
             self.archive.swap(id, &before, self.writer, head).await
         })
         .await
     }
 
-    /// Claims a partition's head, or creates it, and lists the open transactions in it as aborted.
+    /// Claims a partition's head, or creates it, ends it at the cut, and lists the open transactions in
+    /// it as aborted.
     pub(super) async fn claim(
         &self,
         id: TopicPartition,
+        cut: &Cut,
     ) -> Result<(Rc<Head>, Extent, Producers), Failure> {
         let mut head = self.change_head(id, |head| head.local_start = head.end).await?.head;
         if head.last_epoch() >= Some(self.writer.epoch) {
@@ -125,7 +161,17 @@ impl Takeover {
                 "{key} has got a higher leader epoch meanwhile"
             )));
         }
-        let (extent, producers) = Extent::read(&self.archive, id, &head).await?;
+        let (mut extent, mut producers) = Extent::read(&self.archive, id, &head).await?;
+        if let Some(point) = cut.point(&self.archive, (id, &head), &mut extent).await? {
+            let shorter =
+                retry(async || self.archive.cut_at(id, &head, &point, self.writer).await).await?;
+            let replace =
+                |head: &mut Head| *head = Head { local_start: shorter.end, ..shorter.clone() };
+            head = self.change_head(id, replace).await?.head;
+            let after_cut = extent.after_cut;
+            (extent, producers) = Extent::read(&self.archive, id, &head).await?;
+            extent.after_cut = after_cut;
+        }
         let open = remote_log::open_transactions(&producers, head.end);
         let open: Vec<Aborted> = open.into_iter().map(|(_, aborted)| aborted).collect();
         if open.iter().any(|aborted| !head.aborted.contains(aborted)) {

@@ -1,5 +1,6 @@
 //! Fits the committed offsets of the snapshots to the restored partitions. It does no I/O.
 
+use crate::remote_storage::restore::cut::Cut;
 use crate::remote_storage::restore::report::{Loss, RestoreReport};
 use crate::remote_storage::restore::source::Snapshot;
 use crate::remote_storage::restore::survey::{Extent, Survey};
@@ -38,26 +39,27 @@ fn clamp(committed: &mut CommittedOffset, extent: Option<&Extent>) -> bool {
 /// Restores the offsets of `topics`. A partition without an extent is empty. The commits get the
 /// time `now_ms`, so that the outage does not count towards `offsets.retention.minutes`.
 pub(super) fn restore(
-    (survey, layout): (&Survey, &Layout),
+    (survey, layout, cut): (&Survey, &Layout, &Cut),
     (topics, extents): (&[Topic], &BTreeMap<TopicPartition, Extent>),
     now_ms: i64,
     report: &mut RestoreReport,
 ) -> Vec<Coordinator> {
+    let at_cut = |id, entries| cut.offsets(id, entries, topics);
     let topics: BTreeMap<TopicId, &Topic> = topics.iter().map(|one| (one.id, one)).collect();
     let (mut groups, mut share_groups) = (BTreeSet::new(), Vec::new());
     let (mut coordinators, mut moved, mut lost) = (Vec::new(), Vec::new(), Vec::new());
     for (id, snapshot) in &survey.offsets {
         let mut coordinator =
             Coordinator { id: *id, records: Vec::new(), entries: Vec::new(), taken_ms: 0 };
-        let Snapshot::Intact(header, entries) = snapshot else {
+        let mut entries = Vec::new();
+        if let Snapshot::Intact(header, stored) = snapshot {
+            (coordinator.taken_ms, entries) = (header.taken_ms, stored.clone());
+            let age_ms = now_ms.saturating_sub(header.taken_ms).max(0);
+            report.offsets_age_ms = Some(report.offsets_age_ms.map_or(age_ms, |ms| ms.min(age_ms)));
+        } else {
             lost.push(offsets_key(layout, *id));
-            coordinators.push(coordinator);
-            continue;
-        };
-        coordinator.taken_ms = header.taken_ms;
-        let age_ms = now_ms.saturating_sub(header.taken_ms).max(0);
-        report.offsets_age_ms = Some(report.offsets_age_ms.map_or(age_ms, |ms| ms.min(age_ms)));
-        for mut entry in entries.iter().cloned() {
+        }
+        for mut entry in at_cut(*id, entries) {
             match &mut entry {
                 OffsetsEntry::ShareGroup(name) => share_groups.push(name.clone()),
                 OffsetsEntry::Committed { group, topic_id, partitions } => {

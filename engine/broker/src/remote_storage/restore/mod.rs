@@ -1,12 +1,15 @@
-//! `weir remote restore` and `weir remote check`: the work on a bucket without a running broker.
+//! `weir remote restore`, `check` and `repair`: the work on a bucket without a running broker.
 //!
 //! In: a node's configuration. Out: a report, and for a restore a data directory and a fenced source
-//! cluster. Never: the deletion of an object, or a directory that starts before it is complete.
+//! cluster. Never: the deletion of a data object, or a directory that starts before it is complete.
 
 mod check;
+mod cut;
 mod fencing;
 mod group_offsets;
+mod liveness;
 mod plan;
+mod repair;
 mod report;
 mod run;
 mod source;
@@ -14,5 +17,9 @@ mod survey;
 mod target;
 
 pub use check::{CheckOptions, check};
-pub use report::{CheckReport, Finding, Loss, RestoreReport, RestoredPartition, Severity};
-pub use run::{RestoreOptions, restore};
+pub use repair::{RepairOptions, repair};
+pub use report::{
+    CheckReport, Finding, Loss, RepairReport, RepairStep, RestoreReport, RestoredPartition,
+    Severity,
+};
+pub use run::{RestoreMode, RestoreOptions, restore};

@@ -1,4 +1,4 @@
-//! The results of a restore and of a check. Their field names are those of `--format json`.
+//! The results of a restore, a check and a repair. Their field names are those of `--format json`.
 
 use serde::Serialize;
 
@@ -7,9 +7,11 @@ use serde::Serialize;
 pub struct RestoreReport {
     /// Whether nothing was changed.
     pub dry_run: bool,
+    /// Whether the bucket was only read, and the source cluster is not fenced.
+    pub rehearsal: bool,
     /// The store, without credentials.
     pub store: String,
-    /// The cluster that owned the data, and is now fenced.
+    /// The cluster that owned the data.
     pub source_cluster_id: String,
     /// The id of the restored cluster. A dry run knows it only if it is configured.
     pub cluster_id: Option<String>,
@@ -25,6 +27,9 @@ pub struct RestoreReport {
     pub metadata_age_ms: i64,
     /// The time since any snapshot of group offsets was last changed.
     pub offsets_age_ms: Option<i64>,
+    /// The time as of which transactions are restored, in milliseconds since the Unix epoch. Without
+    /// it, each partition ends at its last upload.
+    pub cut_ms: Option<i64>,
     /// The number of topics, without the internal ones.
     pub topics: usize,
     /// The number of ACLs.
@@ -58,6 +63,8 @@ pub struct RestoredPartition {
     pub end_offset: i64,
     /// The number of transactions that were open at the end of the bucket's records.
     pub aborted_transactions: usize,
+    /// The number of uploaded offsets that are dropped, because they follow the cut.
+    pub offsets_after_cut: i64,
 }
 
 /// One difference between the source cluster and the restored one.
@@ -130,4 +137,28 @@ pub struct Finding {
     pub key: String,
     /// What is wrong, as a lower-case clause.
     pub problem: String,
+}
+
+/// What a repair has done, or would do.
+#[derive(Debug, Default, Serialize)]
+pub struct RepairReport {
+    /// Whether the steps were carried out.
+    pub executed: bool,
+    /// The store, without credentials.
+    pub store: String,
+    /// The steps, in their order.
+    pub steps: Vec<RepairStep>,
+}
+
+/// One change to the bucket.
+#[derive(Debug, Serialize)]
+pub struct RepairStep {
+    /// A stable name for programs: `write_identity`, `rebuild_head` or `skip_offsets`.
+    pub kind: &'static str,
+    /// The key of the object that is written or replaced.
+    pub key: String,
+    /// What the step does, as a lower-case clause.
+    pub action: String,
+    /// The step skips lost records, and `--skip-lost` does not allow that. Its partition stays as it is.
+    pub refused: bool,
 }

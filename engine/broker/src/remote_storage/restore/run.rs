@@ -1,7 +1,9 @@
 //! The steps of a restore: survey the bucket, fence the source cluster, and write the directory.
 
+use crate::remote_storage::restore::cut::Cut;
 use crate::remote_storage::restore::fencing::Takeover;
 use crate::remote_storage::restore::group_offsets::{self, Coordinator};
+use crate::remote_storage::restore::liveness;
 use crate::remote_storage::restore::plan::Plan;
 use crate::remote_storage::restore::report::{Loss, RestoreReport, RestoredPartition};
 use crate::remote_storage::restore::source::{Source, for_each, open_bucket};
@@ -11,6 +13,8 @@ use config::Config;
 use metadata::topic_settings::is_internal;
 use model::{Offset, TopicPartition};
 use remote_storage::Layout;
+use remote_storage::commit_history::CommitHistory;
+use remote_storage::cut::history_key;
 use remote_storage::failure::Failure;
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
@@ -24,8 +28,26 @@ pub struct RestoreOptions {
     pub source_cluster: Option<String>,
     /// The topics to leave out. Their objects stay in the bucket.
     pub skipped_topics: Vec<String>,
-    /// Whether to report only, and change nothing.
-    pub dry_run: bool,
+    /// The deleted topics to bring back, by name or id.
+    pub undeleted_topics: Vec<String>,
+    /// Whether to keep every uploaded record, instead of a consistent cut.
+    pub latest: bool,
+    /// What the restore may change.
+    pub mode: RestoreMode,
+}
+
+/// What a restore may change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestoreMode {
+    /// It only reports.
+    DryRun,
+    /// It writes the directory of a broker that only reads the bucket.
+    Rehearse,
+    /// It fences the source cluster, unless that is running.
+    #[default]
+    IfStopped,
+    /// It fences the source cluster in any case.
+    Force,
 }
 
 type Extents = BTreeMap<TopicPartition, Extent>;
@@ -43,9 +65,20 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
     target::check_empty(config).map_err(|error| error.to_string())?;
     let source = Source::find(bucket, options.source_cluster.as_deref()).await.map_err(text)?;
     check_new_cluster_id(config, &source).await.map_err(text)?;
-    let survey = Survey::take(&source, &options.skipped_topics).await.map_err(text)?;
+    source.archive.identity().await.map_err(|failure| match failure {
+        Failure::Corrupt(key) => format!(
+            "{key} is corrupt; run `weir remote repair --source-cluster {} --store-id {} --execute`",
+            source.owner.cluster_id,
+            remote_storage::Identity::random_id()
+        ),
+        failure => text(failure),
+    })?;
+    let survey = Survey::take(&source, &options.skipped_topics, &options.undeleted_topics)
+        .await
+        .map_err(text)?;
     let mut report = RestoreReport {
-        dry_run: options.dry_run,
+        dry_run: options.mode == RestoreMode::DryRun,
+        rehearsal: options.mode == RestoreMode::Rehearse,
         store,
         source_cluster_id: source.owner.cluster_id.clone(),
         cluster_id: config.cluster_id.clone(),
@@ -55,22 +88,32 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         ..RestoreReport::default()
     };
     let plan = Plan::of(&survey, &config.set, &mut report)?;
-    if options.dry_run {
-        let mut extents = survey.extents.clone();
-        extents.retain(|id, _| plan.tiered.contains(&id.topic_id));
-        describe(&source, &survey, &plan, &extents, &mut report);
+    let cut = if options.latest {
+        Cut::default()
     } else {
-        source.archive.bucket.probe("probe/").await.map_err(|error| error.to_string())?;
+        Cut::read(&source, &plan).await.map_err(text)?
+    };
+    // This also finds what would stop the restore halfway.
+    let extents = extents_at(&source, &survey, &plan, &cut).await.map_err(text)?;
+    if report.dry_run {
+        describe((&source, &survey, &cut), &plan, &extents, &mut report);
+    } else {
+        if !report.rehearsal {
+            source.archive.bucket.probe("probe/").await.map_err(|error| error.to_string())?;
+        }
+        if options.mode == RestoreMode::IfStopped {
+            liveness::check_stopped(&source).await.map_err(text)?;
+        }
         let target = Target::create(config).await.map_err(|error| error.to_string())?;
         report.cluster_id = Some(target.cluster_id().to_owned());
-        Box::pin(execute(&source, &survey, plan, target, &mut report)).await.map_err(
-            |failure| {
-                let source = &source.owner.cluster_id;
-                format!(
-                    "{failure}; cluster {source} may be fenced already, so run the restore again"
-                )
-            },
-        )?;
+        let executed = Box::pin(execute((&source, &survey, cut), plan, target, &mut report)).await;
+        executed.map_err(|failure| match report.rehearsal {
+            true => format!("{failure}; the bucket is unchanged, so run the rehearsal again"),
+            false => format!(
+                "{failure}; cluster {} may be fenced already, so run the restore again",
+                source.owner.cluster_id
+            ),
+        })?;
     }
     add_general_losses(config, options, survey, &mut report);
     Ok(report)
@@ -90,14 +133,38 @@ async fn check_new_cluster_id(config: &Config, source: &Source) -> Result<(), Fa
     Ok(())
 }
 
-async fn execute(
+/// The extents of the tiered partitions at the cut.
+async fn extents_at(
     source: &Source,
     survey: &Survey,
+    plan: &Plan,
+    cut: &Cut,
+) -> Result<Extents, Failure> {
+    let tiered = survey.extents.iter().filter(|(id, _)| plan.tiered.contains(&id.topic_id));
+    let at_cut = async |(id, extent): (TopicPartition, Extent)| {
+        let mut extent = extent;
+        if extent.has_objects && cut.ms.is_some() {
+            let head = source.archive.head(id).await?.head;
+            cut.point(&source.archive, (id, &head), &mut extent).await?;
+        }
+        Ok((id, extent))
+    };
+    let tiered = tiered.map(|(id, extent)| (*id, extent.clone()));
+    Ok(for_each(tiered, CONCURRENCY, at_cut).await?.into_iter().collect())
+}
+
+async fn execute(
+    (source, survey, mut cut): (&Source, &Survey, Cut),
     plan: Plan,
     target: Target,
     report: &mut RestoreReport,
 ) -> Result<(), Failure> {
-    let takeover = Takeover::start(source, target.cluster_id(), plan.epoch).await?;
+    let rehearsal = report.rehearsal.then(|| target.rehearsal_store()).transpose()?;
+    let takeover = Takeover::start(source, (target.cluster_id(), plan.epoch), rehearsal).await?;
+    while !takeover.store_cut(&cut).await? {
+        cut = Cut::read(source, &plan).await?;
+    }
+    target.record_store(takeover.identity().await?).await?;
     let layout = &source.archive.layout;
     // The snapshot records this epoch, so that a later restore starts above it.
     let cluster = ClusterEntry { leader_epoch: plan.epoch.0, ..survey.cluster.clone() };
@@ -107,18 +174,20 @@ async fn execute(
     // A topic that is no longer tiered can still have heads, which the source must not use again.
     let claimed = plan.catalog.ids().filter(|id| is_tiered(id) || survey.extents.contains_key(id));
     let extents = for_each(claimed, CONCURRENCY, async |id: TopicPartition| {
-        let (head, extent, producers) = takeover.claim(id).await?;
+        let (head, extent, producers) = takeover.claim(id, &cut).await?;
         if is_tiered(&id) && head.end > Offset::ZERO {
             target.install(id, (&head, &producers), plan.epoch).await?;
         }
         Ok((id, extent))
     });
     let extents: Extents = extents.await?.into_iter().filter(|(id, _)| is_tiered(id)).collect();
-    let coordinators = describe(source, survey, &plan, &extents, report);
+    let coordinators = describe((source, survey, &cut), &plan, &extents, report);
     // New records reuse the lost offsets, so a later restore must not find the offsets from before.
     for_each(coordinators, CONCURRENCY, async |coordinator: Coordinator| {
         let Coordinator { id, records, entries, taken_ms } = coordinator;
         takeover.replace_snapshot(&offsets_key(layout, id), taken_ms, &entries).await?;
+        let empty = Vec::from_iter(CommitHistory::default().entries_to_store());
+        takeover.replace_snapshot(&history_key(layout, id), taken_ms, &empty).await?;
         Ok(target.write_log(id, &records, plan.epoch).await?)
     })
     .await?;
@@ -128,8 +197,7 @@ async fn execute(
 
 /// Reports the partitions and the groups, and returns the groups' offsets.
 fn describe(
-    source: &Source,
-    survey: &Survey,
+    (source, survey, cut): (&Source, &Survey, &Cut),
     plan: &Plan,
     extents: &Extents,
     report: &mut RestoreReport,
@@ -150,6 +218,7 @@ fn describe(
                 start_offset: extent.start.0,
                 end_offset: extent.log_end().0,
                 aborted_transactions: extent.open_transactions,
+                offsets_after_cut: extent.after_cut,
             });
         }
     }
@@ -161,8 +230,9 @@ fn describe(
                    end may be visible in part. Run `weir remote check --deep`.";
     let unreadable = extents.values().filter_map(|extent| extent.unreadable.clone());
     report.not_restored.extend(Loss::of("producer_state", message, unreadable.collect()));
+    cut.describe(report);
     let (layout, topics) = (&source.archive.layout, &plan.catalog.topics[..]);
-    group_offsets::restore((survey, layout), (topics, extents), clock::unix_ms(), report)
+    group_offsets::restore((survey, layout, cut), (topics, extents), clock::unix_ms(), report)
 }
 
 fn add_general_losses(
@@ -184,9 +254,14 @@ fn add_general_losses(
     lost.extend(Loss::of("unknown_prefixes", message, survey.unknown_prefixes));
     let message = "Records from the end offsets on, and changes after the snapshots, are lost.";
     lost.push(Loss::general("recent_changes", message));
-    let message = "Transactional ids are not restored, and a transaction that spans partitions \
-                   may be restored in only some of them.";
-    lost.push(Loss::general("transactions", message));
+    let message = "The bucket still keeps these deleted topics. --undelete-topic brings one back.";
+    lost.extend(Loss::of("restorable_topics", message, survey.restorable));
+    let message = "These deleted topics are restored.";
+    report.changed.extend(Loss::of(
+        "undeleted_topics",
+        message,
+        survey.undeleted.into_values().collect(),
+    ));
     if report.acls > 0 && config.guard.is_none() {
         let message = "The cluster has ACLs, so the broker starts only with \
                        authorizer.class.name=StandardAuthorizer.";

@@ -7,7 +7,7 @@ use model::{PartitionIndex, TopicId, TopicPartition};
 use object_store::{Bucket, Store, Version};
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, StoredHead, read_owner};
-use remote_storage::snapshot_format::{self as format, Header};
+use remote_storage::snapshot_format::{self as format, Header, TopicEntry};
 use remote_storage::{Layout, Owner, PartitionKey};
 use serde::de::DeserializeOwned;
 use std::cell::RefCell;
@@ -68,7 +68,8 @@ impl Source {
         let layout = Layout::of(&home);
         let missing = || Failure::Mismatch(format!("the object {} is missing", layout.owner()));
         let (owner, version) = read_owner(&bucket, &home).await?.ok_or_else(missing)?;
-        let archive = Archive { bucket, layout, generation: owner.generation, is_fenced: true };
+        let archive =
+            Archive { bucket, layout, generation: owner.generation, is_fenced: true, source: None };
         Ok(Self { archive, owner, version })
     }
 
@@ -106,7 +107,24 @@ impl Source {
         Ok(names.iter().filter_map(|name| TopicId::parse(name)).collect())
     }
 
-    /// The topics that have a marker of their deletion.
+    /// The deleted topics whose objects are still kept, with their last state if that is known. The
+    /// most recent deletion comes last.
+    pub(super) async fn trash(&self) -> Result<Vec<(TopicId, Option<TopicEntry>)>, Failure> {
+        let (prefix, mut all) = (self.archive.layout.trash_prefix(), Vec::new());
+        for object in self.archive.bucket.list(&prefix).await? {
+            let Some(id) = object.key.strip_prefix(&prefix).and_then(TopicId::parse) else {
+                continue;
+            };
+            all.push(match self.snapshot(&object.key).await? {
+                Snapshot::Intact(header, mut entries) => (header.taken_ms, id, entries.pop()),
+                _ => (0, id, None),
+            });
+        }
+        all.sort_by_key(|(deleted_ms, ..)| *deleted_ms);
+        Ok(all.into_iter().map(|(_, id, entry)| (id, entry)).collect())
+    }
+
+    /// The deleted topics whose objects have been removed.
     pub(super) async fn deleted_topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let markers = bucket.list(&layout.deleted_prefix()).await?;

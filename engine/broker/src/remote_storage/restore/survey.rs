@@ -10,7 +10,9 @@ use partition::Producers;
 use remote_storage::Head;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
-use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry, OffsetsEntry, Unreadable};
+use remote_storage::snapshot_format::{
+    ClusterEntry, Header, MetadataEntry, OffsetsEntry, TopicEntry, Unreadable,
+};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +34,8 @@ pub(super) struct Extent {
     pub(super) producer_ids: Vec<i64>,
     /// The key of its last object, if the producer state in it is unreadable.
     pub(super) unreadable: Option<String>,
+    /// The number of uploaded offsets that the cut has taken from `end`.
+    pub(super) after_cut: i64,
 }
 
 /// A topic of the metadata snapshot that is to be restored.
@@ -55,6 +59,10 @@ pub(super) struct Survey {
     pub(super) offsets: Vec<(TopicPartition, Snapshot<OffsetsEntry>)>,
     /// The names of the topics that were deleted after the snapshot.
     pub(super) deleted: Vec<String>,
+    /// The names of the deleted topics that `--undelete-topic` could restore.
+    pub(super) restorable: Vec<String>,
+    /// The deleted topics that are restored, with the names that they get.
+    pub(super) undeleted: BTreeMap<TopicId, String>,
     /// The prefixes with records that the snapshot does not name.
     pub(super) unknown_prefixes: Vec<String>,
 }
@@ -92,6 +100,7 @@ impl Extent {
             leader_epoch: head.last_epoch().map_or(0, |epoch| epoch.0).max(head.writer.epoch.0),
             producer_ids: producers.iter().map(|one| one.producer.id.0).collect(),
             unreadable,
+            after_cut: 0,
         };
         Ok((extent, producers))
     }
@@ -104,9 +113,24 @@ impl Extent {
 
 impl Survey {
     /// Reads the snapshots and the heads. The topics named in `skipped` are left out.
-    pub(super) async fn take(source: &Source, skipped: &[String]) -> Result<Self, Failure> {
-        let (mut survey, named) = Self::of_metadata(source, skipped).await?;
+    pub(super) async fn take(
+        source: &Source,
+        skipped: &[String],
+        undeleted: &[String],
+    ) -> Result<Self, Failure> {
+        let (header, mut entries) = metadata_snapshot(source).await?;
         let (prefixes, mut deleted) = (source.topics().await?, source.deleted_topics().await?);
+        let mut trash = source.trash().await?;
+        trash.retain(|(id, _)| !deleted.contains(id));
+        let undeleted = undelete(&mut entries, &trash, undeleted)?;
+        let (mut survey, named) = Self::of_metadata(source, (header, entries), skipped)?;
+        for (id, entry) in trash.into_iter().filter(|(id, _)| !undeleted.contains_key(id)) {
+            deleted.insert(id);
+            let name =
+                entry.map_or_else(|| id.to_string(), |entry| format!("{} ({id})", entry.name));
+            survey.restorable.extend(prefixes.contains(&id).then_some(name));
+        }
+        survey.undeleted = undeleted;
         let stored = survey.topics.iter().map(|one| &one.topic);
         let stored = stored.filter(|one| prefixes.contains(&one.id) && !deleted.contains(&one.id));
         let listed = for_each(stored, CONCURRENCY, async |topic: &Topic| {
@@ -144,24 +168,12 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Reads the metadata snapshot, and also returns the ids of all its topics.
-    async fn of_metadata(
+    /// Takes in the metadata snapshot, and also returns the ids of all its topics.
+    fn of_metadata(
         source: &Source,
+        (header, entries): (Header, Vec<MetadataEntry>),
         skipped: &[String],
     ) -> Result<(Self, BTreeSet<TopicId>), Failure> {
-        let key = metadata_key(&source.archive.layout);
-        let unusable = |why: &str| {
-            let remedy = "a restore needs it, so recover an earlier version of the object";
-            Failure::Mismatch(format!("{key}: the snapshot is {why}; {remedy}"))
-        };
-        let (header, entries) = match source.snapshot::<MetadataEntry>(&key).await? {
-            Snapshot::Intact(header, entries) => (header, entries),
-            Snapshot::Missing => return Err(unusable("missing")),
-            Snapshot::Unreadable(Unreadable::Corrupt) => return Err(unusable("corrupt")),
-            Snapshot::Unreadable(newer) => {
-                return Err(Failure::Mismatch(format!("{key}: {newer}")));
-            }
-        };
         let mut survey = Self { taken_ms: header.taken_ms, ..Self::default() };
         let (mut ids, mut names) = (BTreeSet::new(), BTreeSet::new());
         for entry in entries {
@@ -171,7 +183,7 @@ impl Survey {
                         && ids.insert(topic.id)
                         && names.insert(one.name.clone())
                 });
-                let topic = topic.ok_or_else(|| unusable("corrupt"))?;
+                let topic = topic.ok_or_else(|| unusable_snapshot(source, "corrupt"))?;
                 let is_wanted = !skipped.contains(&one.name);
                 if is_wanted && one.name == OFFSETS_TOPIC {
                     survey.offsets_topic = Some(topic);
@@ -193,6 +205,57 @@ impl Survey {
     }
 }
 
+fn unusable_snapshot(source: &Source, why: &str) -> Failure {
+    let key = metadata_key(&source.archive.layout);
+    let remedy = "a restore needs it, so recover an earlier version of the object";
+    Failure::Mismatch(format!("{key}: the snapshot is {why}; {remedy}"))
+}
+
+async fn metadata_snapshot(source: &Source) -> Result<(Header, Vec<MetadataEntry>), Failure> {
+    let key = metadata_key(&source.archive.layout);
+    match source.snapshot(&key).await? {
+        Snapshot::Intact(header, entries) => Ok((header, entries)),
+        Snapshot::Missing => Err(unusable_snapshot(source, "missing")),
+        Snapshot::Unreadable(Unreadable::Corrupt) => Err(unusable_snapshot(source, "corrupt")),
+        Snapshot::Unreadable(newer) => Err(Failure::Mismatch(format!("{key}: {newer}"))),
+    }
+}
+
+/// Adds the `wanted` deleted topics, by name or id, to the snapshot. One whose name is in use gets
+/// its id appended. Returns their names.
+fn undelete(
+    entries: &mut Vec<MetadataEntry>,
+    trash: &[(TopicId, Option<TopicEntry>)],
+    wanted: &[String],
+) -> Result<BTreeMap<TopicId, String>, Failure> {
+    let mut names = BTreeMap::new();
+    for wanted in wanted {
+        let is_wanted = |(id, entry): &&(TopicId, Option<TopicEntry>)| {
+            id.to_string() == *wanted || entry.as_ref().is_some_and(|entry| entry.name == *wanted)
+        };
+        let (id, entry) = trash.iter().rfind(is_wanted).ok_or_else(|| {
+            Failure::Mismatch(format!(
+                "--undelete-topic {wanted}: the bucket keeps no deleted topic with this name or id; \
+                 --dry-run lists those that it keeps"
+            ))
+        })?;
+        let (text, settings) = (id.to_string(), Default::default());
+        let unknown =
+            TopicEntry { id: text.clone(), name: text, partitions: 1, is_tiered: true, settings };
+        let mut entry = entry.clone().unwrap_or(unknown);
+        entries.retain(|one| !matches!(one, MetadataEntry::Topic(one) if one.id == entry.id));
+        if entries
+            .iter()
+            .any(|one| matches!(one, MetadataEntry::Topic(one) if one.name == entry.name))
+        {
+            entry.name = format!("{:.200}-{id}", entry.name);
+        }
+        names.insert(*id, entry.name.clone());
+        entries.push(MetadataEntry::Topic(entry));
+    }
+    Ok(names)
+}
+
 async fn read_partition(
     source: &Source,
     id: TopicPartition,
@@ -201,8 +264,8 @@ async fn read_partition(
     // An empty head in its place would make the objects garbage.
     let unusable = |why: &str| {
         Failure::Mismatch(format!(
-            "{}: the head of partition {topic}-{} is {why}; recover an earlier version of the \
-             object, or restore without the topic by --skip-topic {topic}",
+            "{}: the head of partition {topic}-{} is {why}; run `weir remote repair`, \
+             or restore without the topic by --skip-topic {topic}",
             source.archive.layout.head(id),
             id.partition
         ))

@@ -4,9 +4,14 @@
 //! a directory that has this subdirectory and no superblock, so it never serves a partial restore.
 
 use crate::partitions::remote_log;
+use crate::shard::remote_storage::REHEARSAL;
+use crate::shard::store_identity::{Claim, NOTE};
 use config::Config;
 use coordinator::LogRecord;
-use model::{BatchBuilder, Compression, LeaderEpoch, LogSettings, RecordBatch, TopicPartition};
+use model::{
+    BatchBuilder, Compression, LeaderEpoch, LogSettings, RecordBatch, TopicId, TopicPartition,
+};
+use object_store::{Bucket, Store, StoreConfig};
 use partition::Producers;
 use remote_storage::Head;
 use runtime::file::{File, OpenOptions};
@@ -22,7 +27,7 @@ use storage::{Log, LogDir, StorageError, TailCache};
 
 const LOCK: &str = "lock";
 /// The files that are moved up, in this order. The directory starts once it has the first superblock.
-const CONTENT: [&str; 4] = ["partitions", "catalog.0", "catalog.1", CLUSTER_ID];
+const CONTENT: [&str; 6] = ["partitions", "catalog.0", "catalog.1", CLUSTER_ID, NOTE, REHEARSAL];
 const SUPERBLOCKS: [&str; 2] = ["superblock.0", "superblock.1"];
 const CACHE_BYTES: usize = 8 << 20;
 const BATCH_BYTES: usize = 256 * 1024;
@@ -112,6 +117,18 @@ impl Target {
 
     pub(super) fn cluster_id(&self) -> &str {
         &self.cluster_id
+    }
+
+    /// Creates the store that takes all writes of a rehearsal.
+    pub(super) fn rehearsal_store(&self) -> Result<Rc<Bucket>, StorageError> {
+        let path = self.staging.path().join(REHEARSAL);
+        fs::create_dir_all(&path).map_err(failed(&path, "mkdir"))?;
+        Ok(Bucket::new(Store::new(StoreConfig::of_directory(path))))
+    }
+
+    /// Records the identity of the store that the broker is to use.
+    pub(super) async fn record_store(&self, id: TopicId) -> Result<(), StorageError> {
+        notes::put(&[self.staging.path()], NOTE, &Claim::Confirmed(id).note(&self.cluster_id)).await
     }
 
     /// Creates a log that continues at the head's end, and aborts its open transactions.

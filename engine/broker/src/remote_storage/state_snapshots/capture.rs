@@ -42,14 +42,7 @@ pub(super) async fn metadata(shard: &Shard) -> Captured {
             let epochs = topic.partitions.iter().map(|placed| placed.leader_epoch.0);
             leader_epoch = epochs.fold(leader_epoch, i32::max);
         }
-        let entry = TopicEntry {
-            id: topic.id.to_string(),
-            name: topic.name.to_string(),
-            partitions: topic.count(),
-            is_tiered: topic.tiering.is_enabled,
-            settings: topic.settings.clone(),
-        };
-        put_entry(&mut content, &MetadataEntry::Topic(entry));
+        put_entry(&mut content, &MetadataEntry::Topic(TopicEntry::of(topic)));
         slice.rest().await;
     }
     for (id, settings) in image.groups.iter().filter(|(_, settings)| !settings.is_empty()) {

@@ -4,19 +4,21 @@
 //! `__consumer_offsets` uploads its offsets.
 
 use crate::remote_storage::state_snapshots::capture::{self, Captured};
+use crate::remote_storage::state_snapshots::commits::Commits;
+use crate::remote_storage::state_snapshots::progress;
 use crate::shard::shard::Shard;
 use config::logging::warning_of;
 use metadata::topic_settings::OFFSETS_TOPIC;
-use model::{TopicId, TopicPartition};
-use remote_storage::PartitionKey;
+use model::TopicPartition;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
-use remote_storage::snapshot_format::{self as format, MetadataEntry, Stamp};
+use remote_storage::snapshot_format::Stamp;
 use remote_storage::snapshot_slot::{Slot, metadata_key, offsets_key};
 use runtime::clock::{self, Nanos};
-use runtime::{Slice, spawn, timer};
+use runtime::{spawn, timer};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -30,15 +32,25 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     if shard.id() == 0 && shard.node.tiers() {
         spawn(upload_metadata(Rc::clone(shard)));
         spawn(upload_offsets(Rc::clone(shard)));
+        spawn(progress::publish_periodically(Rc::clone(shard)));
     }
 }
 
 fn report(failure: &Failure) {
-    warning_of!(
-        None,
-        "Failed to upload a state snapshot, so a restore would use an older one; retrying.",
-        error = failure
-    );
+    if !matches!(failure, Failure::Foreign(_) | Failure::Ended) {
+        warning_of!(
+            None,
+            "Failed to upload a state snapshot, so a restore would use an older one; retrying.",
+            error = failure
+        );
+    }
+}
+
+/// Keeps the time since which uploads fail, for the metrics.
+fn note_failing(since_ms: &AtomicI64, is_failing: bool) {
+    if is_failing != (since_ms.load(Relaxed) != 0) {
+        since_ms.store(if is_failing { clock::unix_ms() } else { 0 }, Relaxed);
+    }
 }
 
 async fn write(
@@ -51,26 +63,17 @@ async fn write(
     slot.write(&archive.bucket, key, (stamp, clock::unix_ms()), &captured.content).await
 }
 
-fn is_metadata_writer(shard: &Shard) -> bool {
-    let image = shard.image();
-    let first = image.brokers.iter().find(|(_, broker)| !broker.is_fenced).map(|(id, _)| *id);
-    !shard.node.is_member() || first == Some(shard.node.id())
-}
-
 async fn upload_metadata(shard: Rc<Shard>) {
     let interval = shard.node.config.remote.snapshot_interval;
     // A weak reference identifies the last uploaded image without keeping it alive.
     let (mut slot, mut uploaded, mut due_at) = (None::<Slot>, Weak::new(), Nanos(0));
     while !shard.stopping.get() {
         let (image, mut pause) = (Arc::downgrade(&shard.image()), POLL.min(interval));
-        if !is_metadata_writer(&shard) {
+        if !shard.is_first_broker() {
             (slot, due_at) = (None, Nanos(0));
         } else if clock::now() >= due_at || !image.ptr_eq(&uploaded) {
             let upload = async {
                 let archive = shard.remote.archive().await?;
-                if slot.is_none() {
-                    check_same_cluster(&shard, &archive).await?;
-                }
                 let (key, captured) =
                     (metadata_key(&archive.layout), capture::metadata(&shard).await);
                 write(&archive, slot.get_or_insert_default(), &key, captured).await
@@ -83,41 +86,12 @@ async fn upload_metadata(shard: Rc<Shard>) {
                 }
             }
         }
+        note_failing(
+            &shard.node.remote.snapshots_fail_since_ms[0],
+            shard.is_first_broker() && due_at == Nanos(0),
+        );
         timer::sleep(pause).await;
     }
-}
-
-/// A cluster that has lost its disks can start again with its configured cluster id. It must not
-/// replace the only description of the records in the bucket. Such a cluster has none of the
-/// snapshot's topics.
-async fn check_same_cluster(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
-    let (bucket, layout, key) = (&archive.bucket, &archive.layout, metadata_key(&archive.layout));
-    let Some((bytes, _)) = bucket.get(&key).await? else { return Ok(()) };
-    let Ok((_, content)) = format::decode(&bytes) else { return Ok(()) };
-    let (mut tiered, mut slice) = (Vec::new(), Slice::begin());
-    for line in content.split(|byte| *byte == b'\n') {
-        if let Ok(MetadataEntry::Topic(topic)) = serde_json::from_slice(line)
-            && let Some(id) = TopicId::parse(&topic.id)
-        {
-            if shard.image().by_id.contains_key(&id) {
-                return Ok(());
-            }
-            tiered.extend(topic.is_tiered.then_some((id, topic.name)));
-        }
-        slice.rest().await;
-    }
-    for (id, name) in tiered {
-        let listed = bucket.list(&layout.topic_prefix(id)).await?;
-        let mut keys = listed.iter().filter_map(|object| layout.parse(&object.key));
-        if keys.any(|(_, key)| matches!(key, PartitionKey::Object(_))) {
-            return Err(Failure::Mismatch(format!(
-                "the bucket has records of topic {name}, but this cluster has none of the topics \
-                 in {key}; if it has lost its disks, stop it and run `weir remote restore`, or \
-                 else delete that object"
-            )));
-        }
-    }
-    Ok(())
 }
 
 fn led_offsets_partitions(shard: &Shard) -> Vec<TopicPartition> {
@@ -127,33 +101,63 @@ fn led_offsets_partitions(shard: &Shard) -> Vec<TopicPartition> {
     led.filter_map(|(index, _)| topic.partition(index)).collect()
 }
 
+/// The uploads of one partition of `__consumer_offsets`.
+#[derive(Default)]
+struct Offsets {
+    slot: Slot,
+    due_at: Nanos,
+    commits: Commits,
+    has_failed: bool,
+}
+
 async fn upload_offsets(shard: Rc<Shard>) {
-    let interval = shard.node.config.remote.snapshot_interval;
-    let mut slots: BTreeMap<TopicPartition, (Slot, Nanos)> = BTreeMap::new();
+    let config = &shard.node.config.remote;
+    let mut all: BTreeMap<TopicPartition, Offsets> = BTreeMap::new();
     while !shard.stopping.get() {
         let led = led_offsets_partitions(&shard);
-        slots.retain(|id, _| led.binary_search(id).is_ok());
-        for id in led {
-            let (slot, due_at) = slots.entry(id).or_default();
-            if clock::now() < *due_at || shard.stopping.get() {
+        all.retain(|id, _| led.binary_search(id).is_ok());
+        shard.remote.stored_commits.borrow_mut().retain(|id, _| all.contains_key(id));
+        for id in led.into_iter().take_while(|_| !shard.stopping.get()) {
+            let offsets = all.entry(id).or_default();
+            let is_due = clock::now() >= offsets.due_at;
+            if offsets.has_failed && !is_due {
                 continue;
             }
-            let result = Box::pin(upload_partition(&shard, id, slot)).await;
-            let is_stored = result.inspect_err(report).unwrap_or(false);
-            *due_at = clock::now() + if is_stored { interval } else { RETRY.min(interval) };
+            let result = Box::pin(upload_partition(&shard, id, offsets, is_due)).await;
+            offsets.has_failed = !result.inspect_err(report).unwrap_or(false);
+            if offsets.has_failed {
+                offsets.due_at = clock::now() + RETRY.min(config.cut_interval());
+            } else if is_due {
+                offsets.due_at = clock::now() + config.snapshot_interval;
+            }
         }
-        timer::sleep(POLL.min(interval)).await;
+        note_failing(
+            &shard.node.remote.snapshots_fail_since_ms[1],
+            all.values().any(|one| one.has_failed),
+        );
+        timer::sleep(POLL.min(config.snapshot_interval).min(config.cut_interval())).await;
     }
 }
 
-/// Returns false if the coordinator is not available.
+/// Uploads the history of transactions, and the snapshot if it is due. Returns false if the
+/// coordinator is not available.
 async fn upload_partition(
     shard: &Rc<Shard>,
     id: TopicPartition,
-    slot: &mut Slot,
+    offsets: &mut Offsets,
+    is_due: bool,
 ) -> Result<bool, Failure> {
+    if !is_due {
+        return offsets.commits.upload(shard, id, false).await;
+    }
     let archive = shard.remote.archive().await?;
     let captured = shard.call(shard.owner_of(id), move |owner| capture::offsets(owner, id)).await;
     let Some(captured) = captured else { return Ok(false) };
-    write(&archive, slot, &offsets_key(&archive.layout, id), captured).await.map(|()| true)
+    // A restore can take back only the commits that the history has.
+    if !offsets.commits.upload(shard, id, true).await? {
+        return Ok(false);
+    }
+    write(&archive, &mut offsets.slot, &offsets_key(&archive.layout, id), captured)
+        .await
+        .map(|()| true)
 }

@@ -207,6 +207,7 @@ pub(super) async fn commit_by_hand(
     transaction_version: i8,
 ) -> ErrorCode {
     let marker = WritableTxnMarker {
+        decided_ms: -1,
         producer_id: producer.id.0,
         producer_epoch: producer.epoch,
         transaction_result: true,

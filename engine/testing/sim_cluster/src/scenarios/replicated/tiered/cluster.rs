@@ -15,7 +15,7 @@ use std::rc::Rc;
 const STORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 202)), 9000);
 
 /// Sizes and intervals at which a few records go through every stage within a second.
-const SMALL: [(&str, &str); 8] = [
+const SMALL: [(&str, &str); 9] = [
     ("log.segment.bytes", "1024"),
     ("log.retention.ms", "-1"),
     ("log.retention.check.interval.ms", "40"),
@@ -23,12 +23,25 @@ const SMALL: [(&str, &str); 8] = [
     ("weir.remote.upload.interval.ms", "100"),
     ("weir.remote.cache.bytes", "1048576"),
     ("weir.remote.delete.delay.ms", "100"),
+    ("weir.remote.deleted.topic.retention.ms", "100"),
     ("remote.log.manager.task.interval.ms", "20"),
 ];
 
 /// The settings of a topic that evicts each segment as soon as it may.
 pub(super) fn tiered_topic() -> TopicSettings {
     vec![("remote.storage.enable", "true".to_owned()), ("local.retention.bytes", "1".to_owned())]
+}
+
+/// The settings of a broker whose store is at this address.
+pub(super) fn settings_for(store: SocketAddr) -> Vec<(&'static str, String)> {
+    let access = [
+        ("weir.remote.storage.url", format!("s3://{}/", fake::BUCKET)),
+        ("weir.remote.storage.endpoint", format!("http://{store}")),
+        ("weir.remote.storage.region", fake::REGION.to_owned()),
+        ("weir.remote.storage.access.key.id", fake::ACCESS_KEY_ID.to_owned()),
+        ("weir.remote.storage.secret.access.key", fake::SECRET_ACCESS_KEY.to_owned()),
+    ];
+    access.into_iter().chain(SMALL.map(|(name, value)| (name, value.to_owned()))).collect()
 }
 
 /// A replicated run, its store, and the checker of that store.
@@ -51,15 +64,7 @@ impl Drop for Cluster {
 impl Cluster {
     /// Adds a store to a run whose brokers have not started. The run's own settings take precedence.
     pub(super) fn around(mut run: Run, store: FakeStore) -> Self {
-        let access = [
-            ("weir.remote.storage.url", format!("s3://{}/", fake::BUCKET)),
-            ("weir.remote.storage.endpoint", format!("http://{STORE}")),
-            ("weir.remote.storage.region", fake::REGION.to_owned()),
-            ("weir.remote.storage.access.key.id", fake::ACCESS_KEY_ID.to_owned()),
-            ("weir.remote.storage.secret.access.key", fake::SECRET_ACCESS_KEY.to_owned()),
-        ];
-        let small = SMALL.map(|(name, value)| (name, value.to_owned()));
-        run.settings.splice(..0, access.into_iter().chain(small));
+        run.settings.splice(..0, settings_for(STORE));
         let store_machine = run.world.add_machine(STORE.ip(), Disk::default());
         let mut cluster = Self { run, store, store_machine, checker: Rc::default() };
         cluster.start_store();

@@ -24,7 +24,8 @@ fn a_new_leader_counts_records_in_both_tiers_once() {
     assert_eq!((stage.head().start.0, stage.local_start(2)), (0, 0));
     stage.check_records(0);
     stage.write_and_upload(12);
-    stage.pass(300);
+    // The followers may learn the new log start offset only when their fetches expire.
+    stage.pass(800);
     let start = stage.head().start.0;
     assert!((8..=10).contains(&start), "20 of 30 records stay, in whole objects: {start}");
     stage.until_swept();

@@ -8,9 +8,15 @@ mod deletion_scenes;
 #[cfg(test)]
 mod fencing_scenes;
 #[cfg(test)]
+mod operator;
+#[cfg(test)]
+mod operator_scenes;
+#[cfg(test)]
 mod reading_scenes;
 #[cfg(test)]
 mod replica_scenes;
+#[cfg(test)]
+mod restored;
 pub(crate) mod simulation;
 #[cfg(test)]
 mod stage;

@@ -1,0 +1,206 @@
+//! Finds out which object store is this cluster's, for a broker that has not recorded one.
+//!
+//! The broker takes the id from another broker, or from a store that has one of its topics. Only the
+//! lowest broker creates an identity in an empty location, and only if no broker knows of another.
+
+use crate::cluster::peers;
+use crate::shard::shard::Shard;
+use crate::shard::store_identity::{Claim, NOTE, missing, taken};
+use model::TopicId;
+use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::MetadataEntry;
+use remote_storage::snapshot_slot::{metadata_key, read_entries};
+use remote_storage::{Fenced, Identity, PartitionKey};
+use runtime::{clock, timer};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use storage::directory::notes;
+use wire::messages::{ASKS_FOR_STORE_ID, ApiVersionsRequest, ApiVersionsResponse};
+
+/// A broker that waits for the metadata or for another broker tries again after this time.
+const RETRY: Duration = Duration::from_millis(200);
+/// It reports the wait after this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The log directories that can take a note.
+pub(super) fn directories(shard: &Shard) -> Vec<&Path> {
+    shard.node.dirs.iter().filter(|dir| !dir.health.is_offline()).map(|dir| &*dir.path).collect()
+}
+
+/// Runs on shard 0 until the broker has a confirmed id.
+pub(super) async fn establish(shard: Rc<Shard>) {
+    let (identity, interval) =
+        (&shard.node.remote.identity, shard.node.config.remote.task_interval);
+    let mut noted = Vec::new();
+    for dir in directories(&shard) {
+        let text = notes::noted(&[dir], NOTE).await.ok().flatten().unwrap_or_default();
+        let is_own = text.split_once('\n').is_some_and(|(_, id)| id == shard.node.cluster_id());
+        noted.push(if is_own { Claim::parse(&text) } else { Claim::None });
+    }
+    let claim = noted.iter().copied().max().unwrap_or_default();
+    identity.set_claim(claim);
+    if let Claim::Confirmed(_) = claim {
+        if noted.iter().any(|other| *other != claim) {
+            // One directory with the record is enough, and the next start tries again.
+            let _ = record(&shard, claim).await;
+        }
+        return;
+    }
+    let (mut refused_at, started) = (None, clock::now());
+    while !shard.stopping.get() {
+        let as_of = shard.node.cluster.metadata_as_of_ns.load(Relaxed);
+        let mut pause = RETRY.min(interval);
+        match Box::pin(attempt(&shard)).await {
+            Ok(true) => return,
+            Ok(false) if clock::now() < started + PATIENCE => {}
+            Ok(false) => {
+                let why = "the store has no identity yet; check the log of the broker with the lowest id, which creates it";
+                identity.set_failure(Failure::Local(why.to_owned()));
+                pause = interval;
+            }
+            // The metadata may not show yet the broker that has just created the identity.
+            Err(Failure::Foreign(_))
+                if shard.node.is_member()
+                    && as_of <= refused_at.get_or_insert_with(clock::now).0 => {}
+            Err(failure) => {
+                identity.set_failure(failure);
+                pause = interval;
+            }
+        }
+        timer::sleep(pause).await;
+    }
+}
+
+async fn record(shard: &Shard, claim: Claim) -> Result<(), Failure> {
+    notes::put(&directories(shard), NOTE, &claim.note(shard.node.cluster_id())).await?;
+    shard.node.remote.identity.set_claim(claim);
+    Ok(())
+}
+
+/// The claims of this broker and of the other unfenced ones that have a store.
+struct Claims {
+    all: Vec<Claim>,
+    /// Whether this broker is unfenced, every other has responded, and none has a lower id.
+    may_create: bool,
+}
+
+async fn claims(shard: &Shard) -> Result<Claims, Failure> {
+    let (image, me) = (shard.image(), shard.node.id());
+    let own = shard.node.remote.identity.claim().unwrap_or_default();
+    let mut claims = Claims { all: vec![own], may_create: true };
+    if !shard.node.is_member() {
+        return Ok(claims);
+    }
+    claims.may_create = image.brokers.get(&me).is_some_and(|broker| !broker.is_fenced);
+    let client_software_name = ASKS_FOR_STORE_ID.to_owned();
+    let request =
+        ApiVersionsRequest { client_software_name, client_software_version: "1".to_owned() };
+    let mut unreachable = None;
+    for (id, _) in image.brokers.iter().filter(|(id, broker)| **id != me && !broker.is_fenced) {
+        match peers::ask::<_, ApiVersionsResponse>(shard, *id, &request, 3).await {
+            Ok(ApiVersionsResponse { store_id: None, .. }) => {}
+            Ok(ApiVersionsResponse { store_id: Some(text), .. }) => {
+                claims.all.push(Claim::parse(&text));
+                claims.may_create &= me < *id && !text.is_empty();
+            }
+            Err(why) => unreachable = Some((*id, why)),
+        }
+    }
+    match unreachable.filter(|_| !claims.all.iter().any(|one| matches!(one, Claim::Confirmed(_)))) {
+        Some((id, why)) => Err(Failure::Local(format!(
+            "cannot ask broker {id} for the identity of the object store: {why}"
+        ))),
+        None => Ok(claims),
+    }
+}
+
+/// Returns whether the id is confirmed. False means that the broker waits for others.
+async fn attempt(shard: &Shard) -> Result<bool, Failure> {
+    let (node, bucket) = (&shard.node, shard.remote.bucket()?);
+    if node.is_member() && node.cluster.metadata_as_of_ns.load(Relaxed) == 0 {
+        return Ok(false);
+    }
+    let (cluster_id, location) = (node.cluster_id(), node.remote.location());
+    // The store is read first, so that the broker that has written its identity has a claim by now.
+    let archive = Archive::open(Rc::clone(bucket), cluster_id).await;
+    let stored = match &archive {
+        Ok(Some(archive)) => archive.identity().await?,
+        _ => None,
+    };
+    let claims = claims(shard).await?;
+    if let Some(confirmed @ Claim::Confirmed(_)) = claims.all.iter().max() {
+        return record(shard, *confirmed).await.map(|()| true);
+    }
+    let archive = archive?;
+    let content = match &archive {
+        Some(archive) if archive.is_fenced => return Err(Failure::Fenced(Fenced::Restored)),
+        Some(archive) => content_of(shard, archive).await?,
+        None => Content::Nothing,
+    };
+    let has_evicted = node.remote.identity.has_evicted_logs();
+    let id = match (stored, content) {
+        (Some(Identity { id, .. }), Content::Own) => id,
+        (Some(Identity { id, .. }), _) if claims.all.contains(&Claim::Proposed(id)) => id,
+        (Some(_), _) | (None, Content::Foreign) => return Err(taken(&location, cluster_id)),
+        (None, Content::Nothing) if !claims.may_create && !has_evicted => return Ok(false),
+        (None, content) => {
+            let id = match claims.all[0] {
+                Claim::Proposed(id) => id,
+                _ => Identity::random_id(),
+            };
+            if claims.all[0] == Claim::None {
+                record(shard, Claim::Proposed(id)).await?;
+            }
+            if content == Content::Nothing && has_evicted {
+                return Err(missing(&location, cluster_id, id));
+            }
+            node.remote.probe(bucket).await?;
+            let archive = Archive::create(Rc::clone(bucket), cluster_id).await?;
+            if archive.create_identity(id).await?.id != id {
+                return Ok(false);
+            }
+            id
+        }
+    };
+    record(shard, Claim::Confirmed(id)).await.map(|()| true)
+}
+
+/// Whose topics a directory of the bucket has. Topic ids are random, so one is proof enough.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Nothing,
+    Own,
+    /// It has records, and none of this cluster's topics.
+    Foreign,
+}
+
+async fn content_of(shard: &Shard, archive: &Archive) -> Result<Content, Failure> {
+    let Archive { bucket, layout, .. } = archive;
+    let names = bucket.list_directories(&layout.prefix()).await?;
+    let stored: Vec<TopicId> = names.iter().filter_map(|name| TopicId::parse(name)).collect();
+    let entries = match read_entries::<MetadataEntry>(bucket, &metadata_key(layout)).await {
+        Ok(None) | Err(Failure::Corrupt(_)) => Vec::new(),
+        read => read?.map(|(_, entries, _)| entries).unwrap_or_default(),
+    };
+    let named = entries.iter().filter_map(|entry| match entry {
+        MetadataEntry::Topic(topic) => TopicId::parse(&topic.id),
+        _ => None,
+    });
+    let image = shard.image();
+    if named.chain(stored.iter().copied()).any(|id| image.by_id.contains_key(&id)) {
+        return Ok(Content::Own);
+    }
+    for topic in stored {
+        let listed = bucket.list(&layout.topic_prefix(topic)).await?;
+        if listed
+            .iter()
+            .any(|one| matches!(layout.parse(&one.key), Some((_, PartitionKey::Object(_)))))
+        {
+            return Ok(Content::Foreign);
+        }
+    }
+    Ok(Content::Nothing)
+}

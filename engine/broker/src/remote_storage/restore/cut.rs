@@ -1,0 +1,133 @@
+//! The cut of one restore, and what it means for partitions and group offsets.
+
+use crate::remote_storage::restore::plan::Plan;
+use crate::remote_storage::restore::report::{Loss, RestoreReport};
+use crate::remote_storage::restore::source::Source;
+use crate::remote_storage::restore::survey::Extent;
+use metadata::topic_settings::OFFSETS_TOPIC;
+use model::{Topic, TopicPartition};
+use remote_storage::Head;
+use remote_storage::cut::{CutTopics, Evidence, StoredCut};
+use remote_storage::cut_point::CutPoint;
+use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::OffsetsEntry;
+use std::collections::{BTreeMap, BTreeSet};
+
+const WITHOUT_CUT: &str =
+    "pass --latest to restore every uploaded record, without a consistent cut";
+
+/// The time as of which transactions are restored, and the evidence for it.
+#[derive(Default)]
+pub(super) struct Cut {
+    /// There is none with `--latest`, or in a bucket that only data format 6 has written.
+    pub(super) ms: Option<i64>,
+    evidence: Evidence,
+    topics: CutTopics,
+}
+
+impl Cut {
+    /// Finds the latest cut. The snapshots of the offsets must have been read before.
+    pub(super) async fn read(source: &Source, plan: &Plan) -> Result<Self, Failure> {
+        let is_in_cut =
+            |topic: &&Topic| plan.tiered.contains(&topic.id) || topic.name == OFFSETS_TOPIC;
+        let topics = plan.catalog.topics.iter().filter(is_in_cut);
+        let topics: CutTopics =
+            topics.map(|one| (one.name.to_string(), (one.id, one.partitions))).collect();
+        let evidence = Evidence::read(&source.archive, source.owner.generation).await?;
+        let stored = match (evidence.corrupt.first(), StoredCut::read(&source.archive).await) {
+            (Some(key), _) => Err(key.clone()),
+            (None, Err(Failure::Corrupt(key))) => Err(key),
+            (None, stored) => Ok(stored?),
+        };
+        let stored =
+            stored.map_err(|key| Failure::Mismatch(format!("{key} is corrupt; {WITHOUT_CUT}")))?;
+        let latest = |stored_ms| evidence.latest_cut(&topics, stored_ms, runtime::clock::unix_ms());
+        Ok(Self { ms: stored.ms.map(latest), evidence, topics })
+    }
+
+    /// Where a partition must end, if that is before its head's end. It also adjusts the extent.
+    pub(super) async fn point(
+        &self,
+        archive: &Archive,
+        (id, head): (TopicPartition, &Head),
+        extent: &mut Extent,
+    ) -> Result<Option<CutPoint>, Failure> {
+        let Some(ms) = self.ms.filter(|_| extent.unreadable.is_none()) else { return Ok(None) };
+        let key = archive.layout.head(id);
+        let point = match archive.cut_point(id, head, ms).await {
+            Err(failure) if failure.is_lost_object() => {
+                return Err(Failure::Mismatch(format!(
+                    "{failure}; run `weir remote repair`, or {WITHOUT_CUT}"
+                )));
+            }
+            point => point?,
+        };
+        let Some(point) = point else { return Ok(None) };
+        if point.settled_end < head.cleaned_to {
+            return Err(Failure::Mismatch(format!(
+                "{key}: compaction has passed the cut; {WITHOUT_CUT}"
+            )));
+        }
+        extent.end = point.end.max(head.start);
+        extent.after_cut = head.end.since(extent.end);
+        extent.open_transactions = if point.end > head.start { point.open } else { 0 };
+        Ok(Some(point))
+    }
+
+    /// Replaces the offsets that transactions have committed with their values at the cut.
+    pub(super) fn offsets(
+        &self,
+        id: TopicPartition,
+        mut entries: Vec<OffsetsEntry>,
+        topics: &[Topic],
+    ) -> Vec<OffsetsEntry> {
+        let Some((ms, history)) = self.ms.zip(self.evidence.histories.get(&id)) else {
+            return entries;
+        };
+        let ids: BTreeMap<&str, String> =
+            topics.iter().map(|one| (&*one.name, one.id.to_string())).collect();
+        let (mut replaced, mut added) = (BTreeSet::new(), Vec::new());
+        for ((group, topic, partition), commit) in history.as_of(ms) {
+            let Some(topic_id) = ids.get(topic.as_str()) else { continue };
+            replaced.insert((group, topic_id, *partition));
+            // The commit may belong to an earlier topic with this name.
+            let commit = commit.filter(|one| one.topic_id.as_ref().is_none_or(|id| id == topic_id));
+            added.extend(commit.map(|one| OffsetsEntry::Committed {
+                group: group.clone(),
+                topic_id: topic_id.clone(),
+                partitions: vec![one.offset.clone()],
+            }));
+        }
+        entries.retain_mut(|entry| {
+            let OffsetsEntry::Committed { group, topic_id, partitions } = entry else {
+                return true;
+            };
+            partitions.retain(|one| !replaced.contains(&(&*group, &*topic_id, one.partition)));
+            !partitions.is_empty()
+        });
+        entries.extend(added);
+        entries
+    }
+
+    /// Adds the time, and what it does not cover, to the report.
+    pub(super) fn describe(&self, report: &mut RestoreReport) {
+        report.cut_ms = self.ms;
+        let Some(ms) = self.ms else {
+            let message = "There is no consistent cut. A transaction may be restored in only some of \
+                           its partitions, and a group's offsets may be ahead of its output. \
+                           Transactional ids are not restored.";
+            return report.not_restored.push(Loss::general("transactions", message));
+        };
+        let message = "Transactions that were committed after the cut are dropped, with their \
+                       offsets. Transactional ids are not restored.";
+        report.not_restored.push(Loss::general("transactions", message));
+        let message = "The uploads of these partitions had not reached the cut, so they may lack \
+                       their part of earlier transactions.";
+        report.not_restored.extend(Loss::of(
+            "behind_cut",
+            message,
+            self.evidence.incomplete(&self.topics, ms),
+        ));
+    }
+}

@@ -1,0 +1,269 @@
+//! Publishes up to which time the bucket has the transactions of this broker's partitions.
+//!
+//! The same task answers a restore that asks whether the cluster runs. On the lowest broker it also
+//! advances the stored cut.
+
+use crate::partitions::hosted_partition::{HostedPartition, Role};
+use crate::partitions::log_walk::walk;
+use crate::partitions::remote_log::{PendingCommits, Stall};
+use crate::shard::shard::Shard;
+use config::logging::warning_of;
+use metadata::image::TopicImage;
+use metadata::topic_settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use model::{Marker, Offset, RecordBatch, TopicPartition};
+use remote_storage::cut::{
+    CLOCK_SKEW_MS_MAX, Evidence, Progress, ProgressEntry, StoredCut, progress_key, question_key,
+};
+use remote_storage::failure::Failure;
+use remote_storage::objects::Archive;
+use remote_storage::snapshot_format::{Stamp, content_of};
+use remote_storage::snapshot_slot::{Slot, read_entries};
+use runtime::clock::{self, Nanos};
+use runtime::{Slice, timer};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The broker looks for a question after this many task intervals.
+const QUESTION_INTERVALS: u32 = 2;
+
+type Partitions = BTreeMap<TopicPartition, Progress>;
+type StoredCommits = BTreeMap<TopicPartition, (Offset, i64)>;
+
+#[derive(Default)]
+struct Publisher {
+    slot: Slot,
+    /// What it has published. Partitions that it no longer leads stay until the cut has passed them.
+    published: Option<Partitions>,
+    answer: String,
+    ask_at: Nanos,
+    publish_at: Nanos,
+    cut_at: Nanos,
+}
+
+pub(super) async fn publish_periodically(shard: Rc<Shard>) {
+    let mut publisher = Publisher::default();
+    while !shard.stopping.get() {
+        match Box::pin(publisher.round(&shard)).await {
+            Ok(()) | Err(Failure::Foreign(_) | Failure::Ended) => {}
+            Err(failure) => warning_of!(
+                None,
+                "Failed to advance the cut, so a restore would keep fewer transactions; retrying.",
+                error = failure
+            ),
+        }
+        timer::sleep(shard.node.config.remote.task_interval).await;
+    }
+}
+
+impl Publisher {
+    async fn round(&mut self, shard: &Rc<Shard>) -> Result<(), Failure> {
+        let (archive, config) = (shard.remote.archive().await?, &shard.node.config.remote);
+        let (poll, now) = (config.task_interval * QUESTION_INTERVALS, clock::now());
+        if now >= self.ask_at {
+            let question = archive.bucket.get(&question_key(&archive.layout)).await?;
+            let question =
+                String::from_utf8_lossy(&question.map(|(bytes, _)| bytes).unwrap_or_default())
+                    .into_owned();
+            if question != self.answer {
+                (self.answer, self.publish_at) = (question, now);
+            }
+            self.ask_at = now + poll;
+        }
+        let is_due = now >= self.publish_at;
+        if is_due || shard.image().topic(TRANSACTIONS_TOPIC).is_some() {
+            self.publish(shard, &archive, is_due).await?;
+        }
+        if now >= self.cut_at {
+            advance_cut(shard, &archive).await?;
+            self.cut_at = now + config.cut_interval();
+        }
+        Ok(())
+    }
+
+    /// Publishes if that is due, or if the broker has a new partition or a new upload.
+    async fn publish(
+        &mut self,
+        shard: &Rc<Shard>,
+        archive: &Archive,
+        is_due: bool,
+    ) -> Result<(), Failure> {
+        let (key, config) =
+            (progress_key(&archive.layout, shard.node.id()), &shard.node.config.remote);
+        if self.published.is_none() {
+            self.published = Some(read_own(archive, &key).await?);
+        }
+        let (mut next, mut is_new) = (self.published.clone().unwrap_or_default(), is_due);
+        let (sampled, cut_ms) = (sample(shard).await, shard.node.remote.cut_ms.load(Relaxed));
+        next.retain(|id, known| known.complete_ms > cut_ms || sampled.contains_key(id));
+        for (id, progress) in sampled {
+            is_new |= next.get(&id).is_none_or(|known| known.end != progress.end);
+            let known = next.entry(id).or_insert(progress);
+            *known =
+                Progress { complete_ms: progress.complete_ms.max(known.complete_ms), ..progress };
+        }
+        if !is_new {
+            return Ok(());
+        }
+        let poll_ms = (config.task_interval * QUESTION_INTERVALS).as_millis() as u64;
+        let broker = ProgressEntry::Broker { poll_ms, answer: self.answer.clone() };
+        let partitions =
+            next.iter().map(|(id, one)| ProgressEntry::Partition(id.to_string(), *one));
+        let content = content_of([broker].into_iter().chain(partitions));
+        let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
+        self.slot.write(&archive.bucket, &key, (stamp, clock::unix_ms()), &content).await?;
+        self.published = Some(next);
+        if is_due {
+            self.publish_at = clock::now() + config.cut_interval();
+        }
+        Ok(())
+    }
+}
+
+/// What this broker has published before its restart.
+async fn read_own(archive: &Archive, key: &str) -> Result<Partitions, Failure> {
+    let lines = match read_entries(&archive.bucket, key).await {
+        Ok(Some((header, lines, _))) if header.stamp.generation == archive.generation => lines,
+        Ok(_) | Err(Failure::Corrupt(_)) => Vec::new(),
+        Err(failure) => return Err(failure),
+    };
+    let partition = |line| match line {
+        ProgressEntry::Partition(id, progress) => Some((TopicPartition::parse(&id)?, progress)),
+        ProgressEntry::Broker { .. } => None,
+    };
+    Ok(lines.into_iter().filter_map(partition).collect())
+}
+
+fn is_in_cut(topic: &TopicImage) -> bool {
+    topic.tiering.is_enabled || topic.name == OFFSETS_TOPIC
+}
+
+async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
+    // No transaction of a topic that the image lacks precedes this time.
+    let (as_of_ms, image) =
+        (decided_after_ms(shard).filter(|_| shard.is_first_broker()), shard.image());
+    let evidence = match as_of_ms {
+        Some(_) => Evidence::read(archive, archive.generation).await?,
+        None => Evidence::default(),
+    };
+    let stored = StoredCut::read(archive).await?;
+    let Some(mut cut_ms) = stored.ms else { return Ok(()) };
+    if let Some(as_of_ms) = as_of_ms {
+        let topics = image.by_name.values().filter(|topic| is_in_cut(topic));
+        let topics =
+            topics.map(|topic| (topic.name.to_string(), (topic.id, topic.count()))).collect();
+        let latest_ms = evidence.latest_cut(&topics, cut_ms, as_of_ms);
+        if latest_ms > cut_ms {
+            stored.replace(archive, latest_ms).await?;
+            cut_ms = latest_ms;
+        }
+    }
+    shard.node.remote.cut_ms.fetch_max(cut_ms, Relaxed);
+    Ok(())
+}
+
+fn skew_ms(shard: &Shard) -> i64 {
+    if shard.node.is_member() { CLOCK_SKEW_MS_MAX } else { 0 }
+}
+
+/// Every transaction whose records this leader has not appended yet is decided after this time. A
+/// deposed leader's time stands still, because the new leader may take transactions.
+fn decided_after_ms(shard: &Shard) -> Option<i64> {
+    Some(shard.node.metadata_as_of_ms()? - skew_ms(shard) - 1)
+}
+
+async fn sample(shard: &Rc<Shard>) -> Partitions {
+    let (stored, mut all) =
+        (Arc::new(shard.remote.stored_commits.borrow().clone()), Partitions::new());
+    for to in 0..shard.mailbox.shards() {
+        let stored = Arc::clone(&stored);
+        all.extend(shard.call(to, move |owner| sample_shard(owner, stored)).await);
+    }
+    all
+}
+
+async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partitions {
+    let (mut all, mut slice) = (Partitions::new(), Slice::begin());
+    let Some(until_ms) = decided_after_ms(&shard) else { return all };
+    let image = shard.image();
+    let has_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
+    for hosted in shard.all_hosted().iter().map(Rc::downgrade).collect::<Vec<_>>() {
+        slice.rest().await;
+        let Some(hosted) = hosted.upgrade().filter(|hosted| hosted.role() == Role::Leads) else {
+            continue;
+        };
+        let Some(topic) = image.by_id.get(&hosted.id.topic_id).filter(|topic| is_in_cut(topic))
+        else {
+            continue;
+        };
+        let (rules, is_offsets) = (&topic.tiering, topic.name == OFFSETS_TOPIC);
+        // A topic whose uploads are off or delayed would hold back all others.
+        if !has_transactions || !is_offsets && (!rules.copies || rules.copy_lag.is_some()) {
+            all.insert(hosted.id, Progress { complete_ms: until_ms, end: -1, log_end: -1 });
+            continue;
+        }
+        let uploaded = match is_offsets {
+            true => stored.get(&hosted.id).copied(),
+            false => uploaded_end(&hosted).map(|end| (end, end.0)),
+        };
+        let Some((from, end)) = uploaded else { continue };
+        if let Some(earliest_ms) = earliest_decision(&shard, &hosted, from).await {
+            let complete_ms = until_ms.min(earliest_ms.saturating_sub(1));
+            let log_end = if is_offsets { end } else { hosted.log.log_end().0 };
+            all.insert(hosted.id, Progress { complete_ms, end, log_end });
+        }
+    }
+    all
+}
+
+/// The offset from which on the bucket lacks records, unless the leader cannot tell.
+fn uploaded_end(hosted: &HostedPartition) -> Option<Offset> {
+    let is_trusted =
+        !matches!(hosted.tier.status.get().stall, Some(Stall::Fenced | Stall::Mismatch));
+    let head = hosted.tier.head().filter(|_| is_trusted)?;
+    Some(head.end.max(hosted.log.log_start()).min(hosted.log.log_end()))
+}
+
+/// The earliest time at which a transaction can be decided that is open, or whose commit marker is at
+/// or above `from`. Returns `None` if this leader cannot tell.
+async fn earliest_decision(shard: &Shard, hosted: &HostedPartition, from: Offset) -> Option<i64> {
+    let (tier, epoch, log_end) =
+        (&hosted.tier, hosted.leader.borrow().epoch(), hosted.log.log_end());
+    let known = tier.pending_commits.take().filter(|known| known.epoch == epoch);
+    let new_ms = tier.new_commits_ms.take();
+    let earliest = |first: Option<i64>, second: Option<i64>| first.into_iter().chain(second).min();
+    let pending_ms = match known.map(|known| (known.earliest.0, earliest(known.earliest.1, new_ms)))
+    {
+        Some((known_from, ms)) if known_from == from || known_from < from && ms.is_none() => ms,
+        _ => {
+            let mut found = None;
+            let visit = |batch: RecordBatch<'_>| {
+                let is_commit = Marker::read(batch).is_some_and(|marker| marker.commit);
+                found = earliest(found, is_commit.then(|| batch.max_timestamp()));
+                Ok(())
+            };
+            // The markers that are still being written can be read only afterwards.
+            hosted.sync_soon(log_end);
+            hosted.until_durable(log_end, hosted.failures()).await.ok()?;
+            walk(&hosted.log, from, log_end, visit).await.ok()?;
+            found
+        }
+    };
+    let own_from = known.map_or(log_end, |known| known.own_from);
+    tier.pending_commits.set(Some(PendingCommits {
+        epoch,
+        own_from,
+        earliest: (from, pending_ms),
+    }));
+    let mut ms = earliest(pending_ms, tier.new_commits_ms.get()).unwrap_or(i64::MAX);
+    let has_open = hosted.last_stable_offset() < hosted.log.log_end();
+    let producers = hosted.producers.borrow();
+    for producer in producers.iter().take_while(|_| has_open).filter(|one| one.open_since.is_some())
+    {
+        // A transaction is decided after its last append, whose time only the leader of then knows.
+        producer.open_since.filter(|first| *first >= own_from)?;
+        ms = ms.min(producer.last_ms - skew_ms(shard));
+    }
+    Some(ms).filter(|_| hosted.role() == Role::Leads && hosted.leader.borrow().epoch() == epoch)
+}

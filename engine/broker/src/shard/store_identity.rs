@@ -1,0 +1,146 @@
+//! What a broker knows of the identity of its cluster's object store.
+//!
+//! A file in each log directory records the id. Until the broker has one, and wherever the store shows
+//! another, it writes, evicts and deletes nothing.
+// Only maintenance tasks take the lock, briefly and never across an await.
+#![allow(clippy::disallowed_types)]
+
+use config::logging::{info, warning};
+use model::TopicId;
+use remote_storage::failure::Failure;
+use runtime::clock::{self, Nanos};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The name of the file. It holds a `Claim`, and on a second line the cluster id.
+pub(crate) const NOTE: &str = "remote-store";
+/// The message about a foreign store is repeated after this time.
+const REMINDER: Duration = Duration::from_secs(600);
+
+/// A broker's record, as it is stored and as other brokers learn it. Later states are greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Claim {
+    #[default]
+    None,
+    /// The broker may have written this id to a store.
+    Proposed(TopicId),
+    /// The cluster's store has this id.
+    Confirmed(TopicId),
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::None => out.write_str("none"),
+            Self::Proposed(id) => write!(out, "proposed {id}"),
+            Self::Confirmed(id) => write!(out, "confirmed {id}"),
+        }
+    }
+}
+
+impl Claim {
+    /// Reads the first line of a text. Anything else than a claim counts as none.
+    pub(crate) fn parse(text: &str) -> Self {
+        let words = text.lines().next().and_then(|line| line.split_once(' '));
+        match words.and_then(|(state, id)| Some((state, TopicId::parse(id)?))) {
+            Some(("proposed", id)) => Self::Proposed(id),
+            Some(("confirmed", id)) => Self::Confirmed(id),
+            _ => Self::None,
+        }
+    }
+
+    /// The content of the file.
+    pub(crate) fn note(self, cluster_id: &str) -> String {
+        format!("{self}\n{cluster_id}")
+    }
+}
+
+#[derive(Default)]
+struct State {
+    /// It is `None` until the files have been read.
+    claim: Option<Claim>,
+    /// Why the last attempt to confirm an id has failed.
+    failure: Option<Failure>,
+    /// The last message about a foreign store, and when it was logged.
+    logged: Option<(String, Nanos)>,
+}
+
+/// The knowledge that all shards share.
+#[derive(Default)]
+pub(crate) struct StoreIdentity {
+    state: Mutex<State>,
+    has_evicted_logs: AtomicBool,
+}
+
+impl StoreIdentity {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn claim(&self) -> Option<Claim> {
+        self.state().claim
+    }
+
+    pub(crate) fn set_claim(&self, claim: Claim) {
+        self.state().claim = Some(claim);
+    }
+
+    /// The confirmed id, or why there is none. `None` means that the broker is still finding out.
+    pub(crate) fn outcome(&self) -> Option<Result<TopicId, Failure>> {
+        match &*self.state() {
+            State { claim: Some(Claim::Confirmed(id)), .. } => Some(Ok(*id)),
+            State { failure, .. } => failure.clone().map(Err),
+        }
+    }
+
+    pub(crate) fn set_failure(&self, failure: Failure) {
+        self.report(&failure);
+        self.state().failure = Some(failure);
+    }
+
+    /// Logs a foreign store once for the whole broker. Other failures are left to their callers.
+    pub(crate) fn report(&self, failure: &Failure) {
+        let (Failure::Foreign(why), now) = (failure, clock::now()) else { return };
+        let logged = &mut self.state().logged;
+        if logged.as_ref().is_none_or(|(last, at)| last != why || now >= *at + REMINDER) {
+            *logged = Some((why.clone(), now));
+            warning!("Tiered storage is paused, and all records stay local.", error = why);
+        }
+    }
+
+    /// Notes that the store has shown the confirmed id.
+    pub(crate) fn on_match(&self) {
+        if self.state().logged.take().is_some() {
+            info!("The object store has this cluster's identity, so tiered storage resumes.");
+        }
+    }
+
+    /// Notes a log that starts in the bucket, which proves that the cluster has used a store.
+    pub(crate) fn on_evicted_log(&self) {
+        self.has_evicted_logs.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_evicted_logs(&self) -> bool {
+        self.has_evicted_logs.load(Relaxed)
+    }
+}
+
+/// The failure for a location without the identity that the cluster has, or that it would get.
+pub(crate) fn missing(location: &str, cluster_id: &str, id: TopicId) -> Failure {
+    Failure::Foreign(format!(
+        "{location} is missing, was emptied, or is not the store that this cluster has used; correct \
+         weir.remote.storage.url, mount the volume, or recover the objects. To continue in this \
+         location instead, run `weir remote repair --source-cluster {cluster_id} --store-id {id}`"
+    ))
+}
+
+/// The failure for a location that has another identity under this cluster's id.
+pub(crate) fn taken(location: &str, cluster_id: &str) -> Failure {
+    Failure::Foreign(format!(
+        "{location} belongs to another cluster with the id {cluster_id}; give this cluster its own \
+         prefix in weir.remote.storage.url, or, if it has lost its disks, stop it and run `weir \
+         remote restore`"
+    ))
+}

@@ -1,0 +1,270 @@
+//! The cut: the time as of which a restore keeps transactions.
+//!
+//! All markers of a transaction carry the time of its decision. Each leader publishes the time up to
+//! which the bucket has its partition's transactions, and the earliest of those times is the cut. The
+//! cluster stores the cut now and then, and neither compacts nor forgets anything that a later cut needs.
+
+use crate::commit_history::CommitHistory;
+use crate::failure::Failure;
+use crate::objects::Archive;
+use crate::snapshot_format::{self as format, Header, Stamp};
+use crate::snapshot_slot::read_entries;
+use crate::{Fenced, Layout};
+use model::{BrokerId, PartitionIndex, TopicId, TopicPartition};
+use object_store::Version;
+use runtime::clock;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The brokers' clocks must differ by less than this, or a cut may split a transaction.
+pub const CLOCK_SKEW_MS_MAX: i64 = 1000;
+/// The number of objects that are read at the same time.
+const CONCURRENCY: usize = 16;
+
+/// How far the bucket has one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Progress {
+    /// The bucket has every transaction of the partition that was committed up to this time.
+    pub complete_ms: i64,
+    /// The end of the records in the bucket.
+    pub end: i64,
+    /// The log end offset.
+    pub log_end: i64,
+}
+
+/// One line of a broker's progress object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProgressEntry {
+    /// The broker itself.
+    Broker {
+        /// The interval at which it looks for a question.
+        poll_ms: u64,
+        /// The last question that it has seen, by which a restore learns that it runs.
+        answer: String,
+    },
+    /// A partition that it leads or has led.
+    Partition(String, Progress),
+}
+
+/// The key of a broker's progress.
+pub fn progress_key(layout: &Layout, broker: BrokerId) -> String {
+    format!("{}broker-{}", layout.cut_prefix(), broker.0)
+}
+
+/// The key of the `CommitHistory` of a partition of `__consumer_offsets`.
+pub fn history_key(layout: &Layout, id: TopicPartition) -> String {
+    format!("{}offsets-{id}", layout.cut_prefix())
+}
+
+/// The key of the random text with which a restore asks whether the cluster runs.
+pub fn question_key(layout: &Layout) -> String {
+    format!("{}question", layout.cut_prefix())
+}
+
+/// The key of the `StoredCut`.
+pub fn cut_key(layout: &Layout) -> String {
+    format!("{}time", layout.cut_prefix())
+}
+
+/// The cut that the cluster has stored. No restore goes back further.
+pub struct StoredCut {
+    /// The time. Only a directory without an identity has none.
+    pub ms: Option<i64>,
+    generation: u32,
+    version: Option<Version>,
+}
+
+impl StoredCut {
+    /// Reads the cut. The first one is the creation of the identity.
+    pub async fn read(archive: &Archive) -> Result<Self, Failure> {
+        let key = cut_key(&archive.layout);
+        let Some((header, times, version)) = read_entries::<i64>(&archive.bucket, &key).await?
+        else {
+            let ms = archive.identity().await?.map(|identity| identity.created_ms);
+            return Ok(Self { ms, generation: 0, version: None });
+        };
+        let ms = Some(*times.first().ok_or(Failure::Corrupt(key))?);
+        Ok(Self { ms, generation: header.stamp.generation, version: Some(version) })
+    }
+
+    /// Reads the cut for a restore. One that is missing or corrupt has no time.
+    pub async fn read_to_replace(archive: &Archive) -> Result<Self, Failure> {
+        let stored = archive.bucket.get(&cut_key(&archive.layout)).await?;
+        let decoded = stored.as_ref().and_then(|(bytes, _)| format::decode(bytes).ok());
+        let ms = decoded.and_then(|(_, content)| format::entries(content).ok()?.pop());
+        let generation = decoded.map_or(0, |(header, _)| header.stamp.generation);
+        Ok(Self { ms, generation, version: stored.map(|(_, version)| version) })
+    }
+
+    /// Replaces the cut, unless it has changed since it was read.
+    pub async fn replace(&self, archive: &Archive, ms: i64) -> Result<(), Failure> {
+        if self.generation > archive.generation {
+            return Err(Failure::Fenced(Fenced::Restored));
+        }
+        let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
+        let header = Header { stamp, sequence: 0, taken_ms: clock::unix_ms() };
+        let bytes = format::encode(header, &format::content_of([ms]));
+        archive.bucket.swap(&cut_key(&archive.layout), &bytes, self.version.as_ref()).await?;
+        Ok(())
+    }
+}
+
+/// The topics that a cut must cover: the tiered ones and `__consumer_offsets`, with their ids and
+/// partition counts.
+pub type CutTopics = BTreeMap<String, (TopicId, i32)>;
+
+/// Everything from which a cut follows.
+#[derive(Default)]
+pub struct Evidence {
+    /// The furthest progress that any broker has published of each partition.
+    pub progress: BTreeMap<TopicPartition, Progress>,
+    /// The histories of the partitions of `__consumer_offsets` that have had transactions.
+    pub histories: BTreeMap<TopicPartition, CommitHistory>,
+    /// The keys of the histories that are corrupt. The cut cannot advance past them.
+    pub corrupt: Vec<String>,
+}
+
+/// The lines of the intact progress objects that brokers of this generation have written.
+pub async fn read_progress(
+    archive: &Archive,
+    generation: u32,
+) -> Result<Vec<ProgressEntry>, Failure> {
+    let (prefix, mut lines) = (archive.layout.cut_prefix() + "broker-", Vec::new());
+    for object in archive.bucket.list(&archive.layout.cut_prefix()).await? {
+        if object.key.starts_with(&prefix) {
+            match read_entries(&archive.bucket, &object.key).await {
+                Ok(Some((header, more, _))) if header.stamp.generation == generation => {
+                    lines.extend(more)
+                }
+                // Without its partitions' progress the cut stays where it is.
+                Ok(_) | Err(Failure::Corrupt(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+    Ok(lines)
+}
+
+impl Evidence {
+    /// Reads the progress first, so that the histories are at least as recent. The caller reads the
+    /// `StoredCut` afterwards, because the histories are pruned up to it.
+    pub async fn read(archive: &Archive, generation: u32) -> Result<Self, Failure> {
+        let mut evidence = Self::default();
+        for entry in read_progress(archive, generation).await? {
+            if let ProgressEntry::Partition(id, progress) = entry
+                && let Some(id) = TopicPartition::parse(&id)
+            {
+                let known = evidence.progress.entry(id).or_insert(progress);
+                *known = progress.max(*known);
+            }
+        }
+        let prefix = archive.layout.cut_prefix() + "offsets-";
+        let listed = archive.bucket.list(&archive.layout.cut_prefix()).await?;
+        let ids =
+            listed.iter().filter_map(|one| TopicPartition::parse(one.key.strip_prefix(&prefix)?));
+        for ids in Vec::from_iter(ids).chunks(CONCURRENCY) {
+            let results = std::cell::RefCell::new(Vec::new());
+            let read = async |id: &TopicPartition| {
+                let read = read_entries(&archive.bucket, &history_key(&archive.layout, *id)).await;
+                results.borrow_mut().push((*id, read));
+            };
+            runtime::all(ids.iter().map(&read).collect()).await;
+            for (id, read) in results.take() {
+                match read {
+                    Ok(None) => {}
+                    Ok(Some((_, lines, _))) => {
+                        _ = evidence.histories.insert(id, CommitHistory::of(lines))
+                    }
+                    Err(Failure::Corrupt(key)) => evidence.corrupt.push(key),
+                    Err(failure) => return Err(failure),
+                }
+            }
+        }
+        Ok(evidence)
+    }
+
+    /// The latest time from `stored_ms` to `now_ms` that can be a cut.
+    #[must_use]
+    pub fn latest_cut(&self, topics: &CutTopics, stored_ms: i64, now_ms: i64) -> i64 {
+        let complete = |id| self.progress.get(&id).map_or(stored_ms, |one| one.complete_ms);
+        let mut cut = partitions(topics).map(|(_, id)| complete(id)).fold(now_ms, i64::min);
+        let is_current =
+            |id: &TopicPartition| topics.values().any(|(topic, _)| *topic == id.topic_id);
+        let histories = self.histories.iter().filter(|(id, _)| is_current(id)).map(|(_, one)| one);
+        // An output must not come back without the input from which it was computed.
+        for ((_, topic, index), at_ms, commit) in histories.clone().flat_map(CommitHistory::commits)
+        {
+            let input = topics.get(topic).and_then(|&(topic_id, _)| {
+                self.progress.get(&TopicPartition { topic_id, partition: PartitionIndex(*index) })
+            });
+            let offset = commit.offset.offset;
+            if at_ms > stored_ms
+                && input.is_some_and(|one| one.end < offset && offset <= one.log_end)
+            {
+                cut = cut.min(at_ms - 1);
+            }
+        }
+        let mut unknown = Vec::from_iter(histories.flat_map(CommitHistory::unknown));
+        unknown.sort_by_key(|times| std::cmp::Reverse(times.start));
+        while let Some(times) = unknown.iter().rfind(|times| times.contains(&cut)) {
+            cut = times.start.saturating_sub(1);
+            if cut <= stored_ms {
+                break;
+            }
+        }
+        if self.corrupt.is_empty() { cut.max(stored_ms) } else { stored_ms }
+    }
+
+    /// The names of the partitions that may lack transactions from before this time.
+    #[must_use]
+    pub fn incomplete(&self, topics: &CutTopics, cut_ms: i64) -> Vec<String> {
+        let lags =
+            |id: &TopicPartition| self.progress.get(id).is_some_and(|one| one.complete_ms < cut_ms);
+        let lagging = partitions(topics).filter(|(_, id)| lags(id));
+        lagging.map(|(name, id)| format!("{name}-{}", id.partition)).collect()
+    }
+}
+
+fn partitions(topics: &CutTopics) -> impl Iterator<Item = (&str, TopicPartition)> {
+    topics.iter().flat_map(|(name, &(topic_id, count))| {
+        let id = move |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        (0..count).map(move |index| (name.as_str(), id(index)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commit_history::tests::{commit, key};
+
+    fn id(topic: u8) -> TopicPartition {
+        TopicPartition { topic_id: TopicId([topic; 16]), partition: PartitionIndex(0) }
+    }
+
+    #[test]
+    fn the_slowest_partition_the_input_and_the_history_each_limit_the_cut() {
+        let names = ["in", "out", "__consumer_offsets"].into_iter().zip(1..);
+        let topics = names.map(|(name, n)| (name.to_owned(), (id(n).topic_id, 1))).collect();
+        let mut evidence = Evidence::default();
+        for (topic, complete_ms) in [(1, 900), (2, 700)] {
+            evidence.progress.insert(id(topic), Progress { complete_ms, end: 20, log_end: 50 });
+        }
+        assert_eq!(evidence.latest_cut(&topics, 100, 1000), 100, "a partition has no progress");
+        evidence.progress.insert(id(3), Progress { complete_ms: 800, end: 0, log_end: 0 });
+        assert_eq!(evidence.latest_cut(&topics, 100, 1000), 700);
+        assert_eq!(evidence.incomplete(&topics, 750), ["out-0"]);
+        let cut_with = |commits: &[(i64, i64)], evidence: &mut Evidence| {
+            let mut history = CommitHistory::default();
+            for &(ms, offset) in commits {
+                history.on_transactional(1, 0, key(0), commit(offset));
+                history.on_marker(1, Some(ms), 100);
+            }
+            evidence.histories.insert(id(3), history);
+            evidence.latest_cut(&topics, 100, 1000)
+        };
+        assert_eq!(cut_with(&[(300, 20), (600, 21)], &mut evidence), 599);
+        assert_eq!(cut_with(&[(510, 5), (530, 20), (560, 21)], &mut evidence), 509);
+        assert_eq!(cut_with(&[(300, 51)], &mut evidence), 700, "the input never had this offset");
+    }
+}

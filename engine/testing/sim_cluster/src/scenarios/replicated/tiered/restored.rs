@@ -1,0 +1,75 @@
+//! Restores a copy of the store, as it is at one instant, and reads the restored broker.
+
+use crate::clients::peer::{Got, Peer};
+use crate::scenarios::replicated::tiered::cluster::settings_for;
+use crate::scenarios::replicated::tiered::stage::Stage;
+use broker::remote_storage::restore::{RestoreMode, RestoreOptions, restore};
+use broker::server::{self, HostResources};
+use config::Config;
+use model::ErrorCode;
+use object_store::fake::FakeStore;
+use runtime::simulated::Disk;
+use runtime::socket::Listener;
+use runtime::{spawn, timer};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The responses that cover the committed records of a partition.
+pub(super) async fn read_all(peer: &mut Peer, topic: &'static str, partition: i32) -> Vec<Got> {
+    let (mut all, mut position) = (Vec::new(), 0);
+    loop {
+        let got = peer.fetch_within(topic, &[(partition, position)], true, 100_000, 20).await;
+        match got.and_then(|mut got| got.pop()).filter(|got| got.error == ErrorCode::None) {
+            Some(got) => {
+                assert_eq!(got.last_stable, got.high_watermark, "no transaction stays open");
+                let is_last = got.next >= got.high_watermark;
+                position = got.next;
+                all.push(got);
+                if is_last {
+                    return all;
+                }
+            }
+            None => timer::sleep(Duration::from_millis(10)).await,
+        }
+    }
+}
+
+impl Stage {
+    /// Restores onto the `number`th spare machine, and runs a client against it.
+    pub(super) fn with_restored<T: 'static>(
+        &mut self,
+        number: u8,
+        client: impl AsyncFnOnce(Peer) -> T + 'static,
+    ) -> T {
+        let at = |port| SocketAddr::from(([192, 0, 2, 210 + number], port));
+        let (store, listener, copy) = (at(9000), at(9092), FakeStore::new());
+        self.store.objects().into_iter().for_each(|(key, bytes)| copy.insert(&key, bytes));
+        let own = [("listeners", listener.to_string()), ("log.dirs", "/data".to_owned())];
+        let small = [("weir.tail.cache.bytes", "1048576"), ("weir.journal.bytes", "0")]
+            .map(|(name, value)| (name, value.to_owned()));
+        let pairs = settings_for(store).into_iter().chain(own).chain(small);
+        let config =
+            Config::from_pairs(pairs.map(|(name, value)| (name.to_owned(), value))).unwrap();
+        let machine = self.run.world.add_machine(store.ip(), Disk::default());
+        self.run.world.start(machine, async move || {
+            spawn(async move { copy.serve(Listener::bind(store, false).unwrap()).await });
+            let options = RestoreOptions { mode: RestoreMode::Force, ..RestoreOptions::default() };
+            Box::pin(restore(&config, &options)).await.unwrap();
+            let means = HostResources {
+                shards: 1,
+                open_files: 4096,
+                utilization: crate::load::alternating(),
+                threads: runtime::threads::Threads::default(),
+                memory_dir: None,
+                on_no_directory: Arc::new(|| ()),
+            };
+            let never = Box::pin(std::future::pending());
+            server::serve(config, means, never, Box::new(|_, _| ())).await.unwrap();
+        });
+        let peer = Peer::at(&self.run.shared, listener);
+        let result = self.run.visit(async move |_| client(peer).await);
+        self.run.world.kill(machine);
+        result
+    }
+}

@@ -1,0 +1,187 @@
+//! An operator's mistakes with the store of a standalone broker, and the commands that mend them.
+
+use crate::common::logged::{Logged, temporary};
+use crate::restore::{
+    admin, await_snapshot, await_upload, bucket, end_offset, file_named, flip_bit, kill, names,
+    remote, report, settings, source, weir,
+};
+use crate::tiered_broker::{EARLIEST_LOCAL, LATEST, TIERED, TieredBroker, command, files, until};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+const MISMATCH: &str = "weir_remote_partitions_stalled{reason=\"mismatch\"}";
+const PAUSED: &str = "Tiered storage is paused";
+
+/// A broker with at least four objects, whose records are evicted.
+fn evicted(more: &str) -> (TieredBroker, PathBuf) {
+    let mut broker = source(more);
+    while broker.objects().len() < 4 {
+        broker.write(10);
+        broker.await_eviction();
+    }
+    let home = broker.dir.path().to_owned();
+    await_snapshot(&home, "\"t\"");
+    (broker, home)
+}
+
+fn remove_local(home: &Path, name: &str) {
+    let found = files(&home.join("data")).into_iter().find(|path| path.ends_with(name));
+    std::fs::remove_file(found.unwrap()).unwrap();
+}
+
+fn continues(broker: &mut TieredBroker) {
+    broker.write(10);
+    broker.await_eviction();
+    broker.assert_reads_from(0);
+}
+
+#[test]
+fn a_wrong_or_missing_location_pauses_tiering_with_one_message() {
+    let (mut broker, home) = evicted("");
+    std::fs::create_dir(home.join("empty")).unwrap();
+    for location in ["empty", "unmounted"] {
+        let local_start = broker.offset(EARLIEST_LOCAL);
+        broker.restart(|home| settings(home, "").replace("/bucket", &format!("/{location}")));
+        broker.write(10);
+        until("the stall", || broker.metric(MISMATCH) == 1.0);
+        assert!(
+            broker.offset(EARLIEST_LOCAL) <= local_start + 30
+                && files(&home.join(location)).is_empty()
+        );
+        let log = broker.process.log();
+        let warnings = Vec::from_iter(
+            log.lines().filter(|line| line.contains("WARN") && line.contains("remote")),
+        );
+        assert!(warnings.len() == 1 && warnings[0].contains(PAUSED), "{log}");
+    }
+    broker.restart(|home| settings(home, ""));
+    continues(&mut broker);
+}
+
+#[test]
+fn an_emptied_store_is_used_again_only_after_the_logged_repair() {
+    let mut broker = source("");
+    let home = &broker.dir.path().to_owned();
+    await_snapshot(home, "\"t\"");
+    std::fs::rename(home.join("bucket"), home.join("lost")).unwrap();
+    broker.restart(|home| settings(home, ""));
+    broker.write(10);
+    until("the message", || broker.process.log().contains(PAUSED));
+    let log = broker.process.log();
+    let repair = log.split("`weir remote ").nth(1).unwrap().split('`').next().unwrap();
+    assert!(remote(repair, home, home).0 == 3 && !home.join("bucket").exists());
+    assert_eq!(remote(&format!("{repair} --execute"), home, home).0, 0);
+    continues(&mut broker);
+}
+
+#[test]
+fn a_bucket_without_an_identity_and_a_directory_without_its_small_files_lose_nothing() {
+    let (mut broker, home) = evicted("");
+    for has_identity in [true, false] {
+        kill(&mut broker);
+        ["remote", "remote-store"].iter().for_each(|name| remove_local(&home, name));
+        if !has_identity {
+            let identity = file_named(&home, "identity");
+            std::fs::remove_dir_all(identity.with_file_name("cut")).unwrap();
+            std::fs::remove_file(identity).unwrap();
+        }
+        broker.process = Logged::start(command(&home, &settings(&home, "")));
+        broker.client = broker.process.client();
+        continues(&mut broker);
+        assert!(broker.process.log().contains("`remote` is missing"));
+    }
+}
+
+#[test]
+fn a_fenced_clone_marks_no_topic_as_deleted() {
+    const AT_ONCE: &str = "weir.remote.deleted.topic.retention.ms=0";
+    let (mut broker, home) = evicted(AT_ONCE);
+    let copy = temporary();
+    broker.process.terminate();
+    let copied =
+        testkit::Command::new("cp").arg("-a").arg(home.join("data")).arg(copy.path()).status();
+    assert!(copied.unwrap().success());
+    broker.process = Logged::start(command(&home, &settings(&home, AT_ONCE)));
+    broker.client = broker.process.client();
+    continues(&mut broker);
+    let clone = Logged::start(command(copy.path(), &settings(&home, AT_ONCE)));
+    until("the fencing", || clone.log().contains("cloned log directory"));
+    assert_eq!(weir(&format!("topic delete t -b {}", clone.address)).0, 0);
+    until("the refusal", || clone.log().contains("leaves the objects of a deleted topic"));
+    continues(&mut broker);
+}
+
+#[test]
+fn a_rehearsal_brings_a_deleted_topic_back_and_changes_nothing() {
+    let (mut old, home) = evicted("weir.remote.upload.interval.ms=100");
+    let last = old.offset(LATEST) - 1;
+    await_upload(&mut old, last);
+    admin(&old, "topic delete t");
+    let dry_run = || report("restore --dry-run", &home, &home.join("unused"), 0);
+    until("the marker", || names(&dry_run(), "not_restored", "restorable_topics") != json!(null));
+    kill(&mut old);
+    let before = bucket(&home);
+    let mut new = TieredBroker::start(|target| {
+        let result = report("restore --rehearse --undelete-topic t", &home, target, 0);
+        assert!(result["rehearsal"] == true && end_offset(&result, "t") == last + 1, "{result:#}");
+        settings(&home, "weir.remote.deleted.topic.retention.ms=0")
+    });
+    new.written = old.written.clone();
+    continues(&mut new);
+    admin(&new, "topic delete t");
+    until("the purge", || new.process.log().contains("Removed the objects"));
+    assert!(bucket(&home) == before);
+    old.process = Logged::start(command(&home, &settings(&home, "")));
+    old.client = old.process.client();
+    assert_eq!(old.create("t", TIERED), Ok(()));
+    old.written.clear();
+    continues(&mut old);
+}
+
+#[test]
+fn a_repair_rebuilds_the_head_and_skips_lost_offsets_only_on_request() {
+    let (mut broker, home) = evicted("");
+    let repair =
+        |flags: &str, code| report(&format!("repair {flags}"), &home, &home, code)["steps"].clone();
+    assert_eq!(repair("--deep", 0), json!([]));
+    std::fs::remove_file(file_named(&home, "head")).unwrap();
+    broker.restart(|home| settings(home, ""));
+    until("the stall", || broker.metric(MISMATCH) == 1.0);
+    assert_eq!(repair("", 3)[0]["kind"], "rebuild_head");
+    repair("--execute", 0);
+    continues(&mut broker);
+
+    let objects = broker.objects();
+    let (lost, corrupt) = (objects[1].0..objects[2].0, objects[2].0);
+    std::fs::remove_file(&objects[1].1).unwrap();
+    flip_bit(&objects[2].1, |_| 100);
+    broker.restart(|home| settings(home, ""));
+    assert_eq!(repair("--execute", 3)[0]["refused"], true);
+    assert_eq!(repair("--execute --skip-lost --deep --topic t", 0).as_array().unwrap().len(), 2);
+    report("check --deep", &home, &home, 0);
+    // A chunk holds one batch, so the rest of the corrupt object stays.
+    broker.written.retain(|(at, _)| !lost.contains(at) && !(corrupt..corrupt + 10).contains(at));
+    let read = admin(&broker, "consume t --from-beginning");
+    assert!(read.lines().map(str::as_bytes).eq(broker.written.iter().map(|(_, value)| &value[..])));
+}
+
+#[test]
+fn a_truncated_log_continues_at_the_end_of_the_bucket() {
+    let mut broker = source("weir.remote.upload.interval.ms=100");
+    let home = &broker.dir.path().to_owned();
+    assert_eq!(broker.alter("local.retention.bytes=-2"), Ok(()));
+    broker.write(10);
+    await_upload(&mut broker, 99);
+    broker.process.terminate();
+    let is_segment = |path: &PathBuf| path.ends_with(format!("{:020}.log", 30));
+    flip_bit(&files(&home.join("data")).into_iter().find(is_segment).unwrap(), |_| 3000);
+    let (code, out, error) = weir(&format!("repair {}/data --truncate", home.display()));
+    assert_eq!(code, 0, "{out}{error}");
+    broker.process = Logged::start(command(home, &settings(home, "")));
+    broker.client = broker.process.client();
+    until("a leader", || broker.list_offset(LATEST).error_code == 0);
+    assert_eq!(broker.offset(LATEST), 100);
+    broker.write(10);
+    await_upload(&mut broker, 150);
+    broker.assert_reads_from(0);
+}
