@@ -18,7 +18,7 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 
 # Debian's BusyBox has no `nc -z`, which most health checks for Kafka use.
-packages=(libc6 libgcc-s1 bash libtinfo6 busybox netcat-openbsd libbsd0 libmd0)
+packages=(libc6 libgcc-s1 bash libtinfo6 busybox netcat-openbsd libbsd0 libmd0 ca-certificates)
 # User 1000 and every user of group 0 can write these directories.
 writable=(bitnami etc/confluent/docker etc/kafka home/appuser mnt/shared/config var/lib/kafka
     kafka tmp/kafka-logs tmp/kraft-{broker,combined,controller}-logs)
@@ -63,6 +63,14 @@ unpack_packages() {
     cp -a "$work"/base-files/usr/share/common-licenses "$root/usr/share/"
     cp -a "$work"/base-files/usr/share/doc/base-files "$root/usr/share/doc/"
     cp "$work"/base-files/usr/lib/os-release "$root/etc/"
+    # The package's installation script would build this bundle, which verifies HTTPS servers.
+    mkdir -p "$root/etc/ssl/certs"
+    awk 1 "$root"/usr/share/ca-certificates/mozilla/*.crt </dev/null >"$root/etc/ssl/certs/ca-certificates.crt"
+    [[ -s $root/etc/ssl/certs/ca-certificates.crt ]] || {
+        echo "assemble.sh: $debs lacks the package ca-certificates; download the packages again" >&2
+        exit 1
+    }
+    rm -rf "$root"/{etc/ca-certificates,usr/sbin/update-ca-certificates}
     rm -rf "$root"/usr/lib/*/gconv "$root"/usr/bin/{bashbug,clear_console} "$root/etc/skel"
     find "$root/usr/share" -mindepth 1 -maxdepth 1 ! -name doc ! -name common-licenses \
         -exec rm -r {} +

@@ -32,7 +32,9 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         | Verb::Mutants { .. }
         | Verb::Soak { .. } => Vec::new(),
         Verb::Check(options) => return Some(of_check(options)),
-        Verb::ImageTest { .. } => vec![clients(), tool(image::download_packages)],
+        Verb::ImageTest { .. } => {
+            vec![clients(), tool(image::download_packages), tool(tiered::seaweedfs)]
+        }
         Verb::DebTest { .. } => vec![tool(image::download_packages)],
         Verb::InstallTest => {
             vec![tool(image::download_packages), tool(install_test::install_from_git)]

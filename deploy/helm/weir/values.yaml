@@ -35,6 +35,20 @@ sasl:
   # Users that bypass ACLs, in addition to node and admin.
   superUsers: []
 
+# Tiered storage. Name the store in settings, as `weir.remote.storage.url: s3://BUCKET/PREFIX`.
+objectStore:
+  # A Secret with access-key-id and secret-access-key. Leave it empty to use the service account's role.
+  existingSecret: ""
+  # A Secret with ca.crt, if a private CA has signed the store's certificate.
+  caSecret: ""
+
+serviceAccount:
+  # Whether the chart creates the account. Its annotations can name a role, as on EKS.
+  create: false
+  # The default is the name of the StatefulSet if the chart creates it, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
+
 # Each broker has one volume. Kubernetes does not let an upgrade change these two values.
 persistence:
   size: 20Gi

@@ -231,7 +231,9 @@ fn run_script(
     let archive = top().join(format!("target/tmp/image-{}.tar", std::process::id()));
     let (script, weir) =
         (format!("engine/testing/system/operations/{script}"), programs.join("weir"));
-    let env = [("WEIR_IMAGE", &*archive), ("WEIR", &*weir)];
+    let weed = crate::compat::tiered::seaweedfs().ok().filter(|_| script.ends_with("images.py"));
+    let mut env = vec![("WEIR_IMAGE", &*archive), ("WEIR", &*weir)];
+    env.extend(weed.as_deref().map(|weed| ("WEED", weed)));
     let done = build(&programs, &archive)
         .and_then(|()| steps::run_with_env(&python, &["-B", &script, argument], &env));
     let _ = std::fs::remove_file(&archive);

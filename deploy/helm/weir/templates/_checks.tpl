@@ -19,6 +19,13 @@
 {{- if and .Values.sasl.plainUsers (not .Values.tls.existingSecret) -}}
   {{- fail "PLAIN sends the password itself, so sasl.plainUsers needs TLS; set tls.existingSecret" -}}
 {{- end -}}
+{{- $store := get (.Values.settings | default dict) "weir.remote.storage.url" | toString -}}
+{{- if and (or (.Values.objectStore).existingSecret (.Values.objectStore).caSecret) (not (hasPrefix "s3://" $store)) -}}
+  {{- fail "objectStore needs a bucket; add weir.remote.storage.url: s3://BUCKET/PREFIX to settings" -}}
+{{- end -}}
+{{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) -}}
+  {{- fail "the chart annotates only an account that it creates; set serviceAccount.create=true" -}}
+{{- end -}}
 {{- end -}}
 
 {{- define "weir.checkSettings" -}}
@@ -31,6 +38,10 @@
 {{- range $name, $value := .Values.settings -}}
   {{- if regexMatch $security (lower $name) -}}
     {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
+  {{- else if regexMatch `secret\.access\.key$|session\.token$` (lower $name) -}}
+    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; use objectStore.existingSecret" $name) -}}
+  {{- else if and (eq $name "weir.remote.storage.ca.file") ($.Values.objectStore).caSecret -}}
+    {{- fail (printf "settings: objectStore.caSecret sets %s; remove it" $name) -}}
   {{- else if regexMatch $managed (lower $name) -}}
     {{- fail (printf "settings: the chart manages %s; remove it" $name) -}}
   {{- else if and (contains "ssl." $name) (not $.Values.tls.existingSecret) -}}

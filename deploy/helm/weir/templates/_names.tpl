@@ -33,3 +33,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- define "weir.protocol" -}}
 {{ if .Values.sasl.existingSecret }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end -}}
+
+{{/* The parentheses allow `helm upgrade --reuse-values` from a chart without this value. */}}
+{{- define "weir.serviceAccount" -}}
+{{- if (.Values.serviceAccount).name -}}
+{{- .Values.serviceAccount.name -}}
+{{- else if (.Values.serviceAccount).create -}}
+{{- include "weir.name" . -}}
+{{- end -}}
+{{- end -}}

@@ -40,6 +40,9 @@ listener.name.client.sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
 listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required{{ range . }} user_{{ . }}="{{ include "weir.password" . }}"{{ end }};
 {{- end }}
 {{- end }}
+{{- if (.Values.objectStore).caSecret }}
+weir.remote.storage.ca.file=/etc/weir/store/ca.crt
+{{- end }}
 {{- range $name, $value := .Values.settings }}
 {{- /* Helm reads every number as a float, and toString would print a large one with an exponent. */}}
 {{ $name }}={{ ternary (toString $value) (toJson $value) (kindIs "string" $value) | replace "\\" "\\\\" }}

@@ -34,6 +34,9 @@ spec:
       # A Service named kafka would otherwise add KAFKA_* variables, which the broker reads.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with include "weir.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
       securityContext:
         runAsNonRoot: true
@@ -85,6 +88,12 @@ spec:
               value: $(POD_NAME).$(POD_DOMAIN):9092
             - name: WEIR_COMMAND_CONFIG
               value: /etc/weir/config/client.properties
+            {{- with (.Values.objectStore).existingSecret }}
+            - name: AWS_ACCESS_KEY_ID
+              valueFrom: {secretKeyRef: {name: {{ quote . }}, key: access-key-id}}
+            - name: AWS_SECRET_ACCESS_KEY
+              valueFrom: {secretKeyRef: {name: {{ quote . }}, key: secret-access-key}}
+            {{- end }}
           ports:
             - {name: client, containerPort: 9092}
             - {name: controller, containerPort: 9093}
@@ -124,7 +133,18 @@ spec:
             {{- if .Values.sasl.existingSecret }}
             - {name: sasl, mountPath: /etc/weir/sasl, readOnly: true}
             {{- end }}
+            {{- if (.Values.objectStore).caSecret }}
+            - {name: store, mountPath: /etc/weir/store, readOnly: true}
+            {{- end }}
       volumes:
+        {{- with (.Values.objectStore).caSecret }}
+        - name: store
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: ca.crt, path: ca.crt}
+        {{- end }}
         # This volume outlives a container, so acks=1 records survive a crash of the process.
         - name: tail
           emptyDir: {medium: Memory}

@@ -15,6 +15,11 @@ RULES = TOP / "deploy/prometheus/weir-alerts.yml"
 TLS, SASL = {"tls": {"existingSecret": "certs"}}, {"sasl": {"existingSecret": "users"}}
 SECURE = TLS | {"sasl": {"existingSecret": "users", "plainUsers": ["app"]}}
 MONITORED = {"podMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}}
+TIERED = {
+    "settings": {"weir.remote.storage.url": "s3://history/weir"},
+    "objectStore": {"existingSecret": "keys", "caSecret": "store-ca"},
+    "serviceAccount": {"create": True, "annotations": {"eks.amazonaws.com/role-arn": "role"}},
+}
 CERTIFIED_NAMES = [f"*.weir-headless.{DOMAIN}", f"weir.{DOMAIN}"]
 NODE_PORTS = [9093, 9094]
 PASSWORDS = {
@@ -29,6 +34,7 @@ VALUE_SETS = [
     TLS,
     SASL,
     SECURE | MONITORED,
+    TIERED,
     {"podSecurityContext": dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"])},
     {
         "fullnameOverride": "kafka",
@@ -74,6 +80,9 @@ REFUSED = [
     (TLS | {"settings": {"listener.name.controller.ssl.client.auth": "none"}}, "chart manages"),
     ({"settings": {"ssl.client.auth": "required"}}, "set tls.existingSecret"),
     ({"settings": {"default.replication.factor": 4}}, "exceeds the number of brokers"),
+    ({"settings": {"weir.remote.storage.secret.access.key": "hunter2"}}, "is a secret"),
+    ({"objectStore": {"existingSecret": "keys"}}, "needs a bucket"),
+    ({"serviceAccount": {"annotations": {"role": "a"}}}, "serviceAccount.create"),
     ({"settings": {"ssl.key.password": "hunter2"}}, "is a secret"),
     ({"settings": {"listener.name.client.plain.sasl.jaas.config": "hunter2"}}, "is a secret"),
 ]
@@ -150,6 +159,18 @@ def unknown_and_unsafe_values_are_refused(_image, _site):
         message = refusal(values)
         assert expected in message and "hunter2" not in message, f"{values}: {message}"
     assert "set fullnameOverride" in refusal({}, release="1st")
+
+
+def the_store_gets_a_secret_and_a_service_account(_image, _site):
+    objects = render(TIERED)
+    spec = objects["StatefulSet"]["spec"]["template"]["spec"]
+    assert spec["serviceAccountName"] == objects["ServiceAccount"]["metadata"]["name"]
+    sources = {one["name"]: one.get("valueFrom") for one in spec["containers"][0]["env"]}
+    assert sources["AWS_SECRET_ACCESS_KEY"]["secretKeyRef"]["name"] == "keys"
+    assert "ca.file=/etc/weir/store/ca.crt" in "".join(objects["ConfigMap"]["data"].values())
+    existing = render({"serviceAccount": {"name": "brokers"}})
+    assert "ServiceAccount" not in existing
+    assert existing["StatefulSet"]["spec"]["template"]["spec"]["serviceAccountName"] == "brokers"
 
 
 def an_upgrade_cannot_change_the_quorum(_image, site):
@@ -452,6 +473,7 @@ SCENARIOS = {"the_rules_are_the_shipped_rules": the_rules_are_the_shipped_rules}
         every_value_set_renders_a_restricted_pod,
         the_restricted_check_finds_each_violation,
         unknown_and_unsafe_values_are_refused,
+        the_store_gets_a_secret_and_a_service_account,
         an_upgrade_cannot_change_the_quorum,
         monitoring_has_the_rules_and_their_labels,
     ]

@@ -214,6 +214,9 @@ def crashes_and_restore(site):
         # The gauge changes only when a broker looks for uploads, which it must do after the load.
         time.sleep(1)
         until("all is uploaded", lambda: metric(nodes, "weir_remote_upload_lag_bytes") == 0)
+        uploaded = time.time()
+        age = "weir_remote_cut_age_seconds"
+        until("the cut follows", lambda: time.time() - metric(nodes[:1], age) > uploaded)
         for node in nodes:
             node.kill()
             node.wipe()
