@@ -126,7 +126,47 @@ pub(crate) fn run(rounds: usize, is_trial: bool) -> Done {
         limit_downloads(broker, plan.limited_bytes_per_s)?;
         tail_readers(plan, broker, cold_end, rounds)
     })?;
+    small_objects(plan, &store)?;
     replaced_broker(plan, &store)
+}
+
+/// A quiet partition gets an object for every few records, which a consumer then reads.
+fn small_objects(plan: &Plan, store: &Store) -> Done {
+    let (metrics, mut flags) = (free_address(), store.flags());
+    flags.push(format!("--weir.metrics.listen={metrics}"));
+    flags.extend(
+        ["--remote.log.manager.task.interval.ms=1", "--weir.remote.upload.interval.ms=1"]
+            .map(str::to_owned),
+    );
+    let done = with_weir(
+        &Vec::from_iter(flags.iter().map(String::as_str)),
+        |address, pid, home| {
+            let result = Broker { address, pid, home, metrics: metrics.clone() }.load(&format!(
+            "--topic {COLD_TOPIC} --keep-topic --partitions 1 --consumers 0 --rate 40 --warmup 0s \
+             --duration {}s {TIERED} --topic-config local.retention.ms=1000",
+            5 * plan.run_s
+        ))?;
+            let end = number(&result, "/throughput/acknowledged_records")? as i64;
+            let local = || metric(&metrics, "weir_partition_bytes{topic=\"cold\"");
+            until("all records are evicted", || local().is_ok_and(|bytes| bytes == 0.0))?;
+            let (objects, started) = (store.data_objects().len(), Instant::now());
+            let read = || {
+                let mut consumer = RawConsumer::connect(address, COLD_TOPIC, 0)?;
+                while consumer.offset < end {
+                    consumer.fetch()?;
+                }
+                std::io::Result::Ok(())
+            };
+            read().map_err(|error| format!("the reader of small objects failed: {error}"))?;
+            let per_s = figure(objects as f64 / started.elapsed().as_secs_f64());
+            println!(
+                "one consumer read {objects} small objects at {per_s} a second (target: at least 160)"
+            );
+            Ok(())
+        },
+    );
+    store.clear();
+    done
 }
 
 /// The CPU time of a tiered run counts until its last record is in the store.
