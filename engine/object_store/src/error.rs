@@ -27,7 +27,21 @@ pub struct StoreError {
     pub kind: ErrorKind,
     /// The bucket or the directory does not exist.
     pub is_location_missing: bool,
+    /// The object that `Bucket::set_anchor` has named does not exist.
+    pub is_anchor_missing: bool,
     message: String,
+}
+
+impl StoreError {
+    pub(crate) fn without_anchor(key: &str) -> Self {
+        let message = format!("{key} is missing, so the store was emptied or is not mounted");
+        Self {
+            kind: ErrorKind::Denied,
+            is_location_missing: false,
+            is_anchor_missing: true,
+            message,
+        }
+    }
 }
 
 impl fmt::Display for StoreError {
@@ -82,6 +96,7 @@ impl Failure {
         StoreError {
             kind,
             is_location_missing,
+            is_anchor_missing: false,
             message: format!("cannot {verb} {key:?}: {}", self.reason),
         }
     }

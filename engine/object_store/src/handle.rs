@@ -1,12 +1,14 @@
 //! The operations on an object store that a thread can call.
 
 use crate::backend::Backend;
+use crate::config::Location;
 use crate::error::{ErrorKind, Failure, StoreError};
 use crate::object::{Listed, Version, is_valid_key};
 use crate::probe;
 use crate::store::Store;
 use runtime::buffer::SharedBytes;
 use runtime::spare_chunks::SpareChunks;
+use std::cell::OnceCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,13 +25,39 @@ const PART_BYTES_MAX: usize = 1 << 30;
 pub struct Bucket {
     store: Arc<Store>,
     backend: Backend,
+    anchor: OnceCell<String>,
 }
 
 impl Bucket {
     /// Prepares the calling thread's handle. Connections are opened when requests need them.
     #[must_use]
     pub fn new(store: Arc<Store>) -> Rc<Self> {
-        Rc::new(Self { backend: Backend::new(&store, Arc::clone(&store.counters)), store })
+        let backend = Backend::new(&store, Arc::clone(&store.counters));
+        Rc::new(Self { backend, store, anchor: OnceCell::new() })
+    }
+
+    /// Names an object without which the location is not the store, as after an unmount. While it is
+    /// missing, `get` fails instead of returning `None`, and a directory is neither changed nor listed.
+    pub fn set_anchor(&self, key: String) {
+        self.anchor.get_or_init(|| key);
+    }
+
+    async fn check_anchor(&self) -> Result<(), StoreError> {
+        let Some(key) = self.anchor.get() else { return Ok(()) };
+        match Box::pin(self.backend.get_parts(key, 0, 1, &[1], None)).await {
+            Err(failure) if failure.kind == ErrorKind::NotFound || failure.is_location_missing => {
+                Err(StoreError::without_anchor(key))
+            }
+            read => read.map(drop).map_err(|failure| failure.during("read", key)),
+        }
+    }
+
+    /// Only a directory can turn into another one and back, and there the check costs no request.
+    async fn check_mounted(&self) -> Result<(), StoreError> {
+        match self.store.config.0 {
+            Location::Directory(_) => self.check_anchor().await,
+            Location::S3(_) => Ok(()),
+        }
     }
 
     /// Reads a whole object of at most 256 MiB. Returns `None` if only the object is missing.
@@ -40,8 +68,10 @@ impl Bucket {
         check_key("read", key)?;
         match Box::pin(self.backend.get(key)).await {
             Ok(object) => Ok(Some(object)),
-            Err(failure) if failure.kind == ErrorKind::NotFound => Ok(None),
-            Err(failure) => Err(failure.during("read", key)),
+            Err(failure) if failure.kind == ErrorKind::NotFound => {
+                self.check_anchor().await.map(|()| None)
+            }
+            Err(failure) => self.check_mounted().await.and(Err(failure.during("read", key))),
         }
     }
 
@@ -91,6 +121,9 @@ impl Bucket {
             Some(end) if end == from => Ok(vec![SharedBytes::copy_of(&[]); lengths.len()]),
             Some(end) => Box::pin(self.backend.get_parts(key, from, end, lengths, buffers)).await,
         };
+        if parts.is_err() {
+            self.check_mounted().await?;
+        }
         parts.map_err(|failure| failure.during("read", key))
     }
 
@@ -100,6 +133,7 @@ impl Bucket {
     /// After an error the object may or may not exist, and it may still appear later.
     pub async fn put(&self, key: &str, body: &[SharedBytes]) -> Result<(), StoreError> {
         check_key("upload", key)?;
+        self.check_mounted().await?;
         Box::pin(self.backend.put(key, body)).await.map_err(|failure| failure.during("upload", key))
     }
 
@@ -115,6 +149,7 @@ impl Bucket {
         expected: Option<&Version>,
     ) -> Result<Version, StoreError> {
         check_key("write", key)?;
+        self.check_mounted().await?;
         let swapped = Box::pin(self.backend.swap(key, body, expected)).await;
         swapped.map_err(|failure| failure.during("write", key))
     }
@@ -124,6 +159,7 @@ impl Bucket {
     /// # Errors
     /// The listing is not known to be complete.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Listed>, StoreError> {
+        self.check_mounted().await?;
         let listed = Box::pin(self.backend.list(&directory_of("list", prefix)?)).await;
         let mut objects = listed.map_err(|failure| failure.during("list", prefix))?;
         objects.sort_by(|left, right| left.key.cmp(&right.key));
@@ -136,6 +172,7 @@ impl Bucket {
     /// # Errors
     /// The listing is not known to be complete.
     pub async fn list_directories(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        self.check_mounted().await?;
         let listed = Box::pin(self.backend.list_directories(&directory_of("list", prefix)?)).await;
         let mut names = listed.map_err(|failure| failure.during("list", prefix))?;
         names.sort();
@@ -150,6 +187,7 @@ impl Bucket {
     pub async fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
         keys.iter().try_for_each(|key| check_key("delete", key))?;
         let Some(first) = keys.first() else { return Ok(()) };
+        self.check_mounted().await?;
         Box::pin(self.backend.delete(keys)).await.map_err(|failure| match keys.len() {
             1 => failure.during("delete", first),
             count => failure.during(&format!("delete {count} objects starting with"), first),

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::objects::Archive;
 use crate::snapshot_format::{self as format, Header, Stamp};
 use crate::snapshot_slot::read_entries;
-use crate::{Fenced, Layout};
+use crate::{Fenced, Identity, Layout};
 use model::{BrokerId, PartitionIndex, TopicId, TopicPartition};
 use object_store::Version;
 use runtime::clock;
@@ -22,7 +22,7 @@ pub const CLOCK_SKEW_MS_MAX: i64 = 1000;
 const CONCURRENCY: usize = 16;
 
 /// How far the bucket has one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Progress {
     /// The bucket has every transaction of the partition that was committed up to this time.
     pub complete_ms: i64,
@@ -30,6 +30,10 @@ pub struct Progress {
     pub end: i64,
     /// The log end offset.
     pub log_end: i64,
+    /// The start and the end of the head, once the partition has one.
+    pub head: Option<(i64, i64)>,
+    /// Whether the bucket has a `CommitHistory` of the partition.
+    pub has_history: bool,
 }
 
 /// One line of a broker's progress object.
@@ -62,6 +66,11 @@ pub fn question_key(layout: &Layout) -> String {
     format!("{}question", layout.cut_prefix())
 }
 
+/// The key of the object by which the processes of one broker notice each other.
+pub fn process_key(layout: &Layout, broker: BrokerId) -> String {
+    format!("{}process-{}", layout.cut_prefix(), broker.0)
+}
+
 /// The key of the `StoredCut`.
 pub fn cut_key(layout: &Layout) -> String {
     format!("{}time", layout.cut_prefix())
@@ -71,42 +80,72 @@ pub fn cut_key(layout: &Layout) -> String {
 pub struct StoredCut {
     /// The time. Only a directory without an identity has none.
     pub ms: Option<i64>,
+    /// Whether a broker has advanced it, which it does only after it has published its progress.
+    is_advanced: bool,
     generation: u32,
     version: Option<Version>,
 }
 
 impl StoredCut {
-    /// Reads the cut. The first one is the creation of the identity.
+    /// Reads the cut. It is created before the identity, so an identity proves that it was lost.
     pub async fn read(archive: &Archive) -> Result<Self, Failure> {
-        let key = cut_key(&archive.layout);
-        let Some((header, times, version)) = read_entries::<i64>(&archive.bucket, &key).await?
-        else {
-            let ms = archive.identity().await?.map(|identity| identity.created_ms);
-            return Ok(Self { ms, generation: 0, version: None });
-        };
-        let ms = Some(*times.first().ok_or(Failure::Corrupt(key))?);
-        Ok(Self { ms, generation: header.stamp.generation, version: Some(version) })
+        let has_identity = archive.identity().await?.is_some();
+        let stored = Self::read_to_replace(archive).await?;
+        match stored.ms.is_none() && (has_identity || stored.version.is_some()) {
+            true => Err(Failure::Corrupt(cut_key(&archive.layout))),
+            false => Ok(stored),
+        }
     }
 
-    /// Reads the cut for a restore. One that is missing or corrupt has no time.
+    /// Stores the first cut, unless there is one.
+    pub async fn create(archive: &Archive) -> Result<(), Failure> {
+        let stored = Self::read_to_replace(archive).await?;
+        if stored.version.is_none()
+            && let Err(failure) = stored.replace(archive, clock::unix_ms(), false).await
+        {
+            // Another broker may have been first.
+            Self::read_to_replace(archive).await?.version.ok_or(failure)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the cut in any state. One that is missing or corrupt has no time.
     pub async fn read_to_replace(archive: &Archive) -> Result<Self, Failure> {
         let stored = archive.bucket.get(&cut_key(&archive.layout)).await?;
         let decoded = stored.as_ref().and_then(|(bytes, _)| format::decode(bytes).ok());
         let ms = decoded.and_then(|(_, content)| format::entries(content).ok()?.pop());
         let generation = decoded.map_or(0, |(header, _)| header.stamp.generation);
-        Ok(Self { ms, generation, version: stored.map(|(_, version)| version) })
+        let is_advanced = decoded.is_some_and(|(header, _)| header.sequence > 0);
+        Ok(Self { ms, is_advanced, generation, version: stored.map(|(_, version)| version) })
     }
 
     /// Replaces the cut, unless it has changed since it was read.
-    pub async fn replace(&self, archive: &Archive, ms: i64) -> Result<(), Failure> {
+    pub async fn replace(
+        &self,
+        archive: &Archive,
+        ms: i64,
+        is_advanced: bool,
+    ) -> Result<(), Failure> {
         if self.generation > archive.generation {
             return Err(Failure::Fenced(Fenced::Restored));
         }
         let stamp = Stamp { generation: archive.generation, ..Stamp::default() };
-        let header = Header { stamp, sequence: 0, taken_ms: clock::unix_ms() };
+        let header = Header { stamp, sequence: is_advanced.into(), taken_ms: clock::unix_ms() };
         let bytes = format::encode(header, &format::content_of([ms]));
         archive.bucket.swap(&cut_key(&archive.layout), &bytes, self.version.as_ref()).await?;
         Ok(())
+    }
+}
+
+impl Archive {
+    /// Gives the directory its first cut and an identity, and returns the identity that it has then.
+    pub async fn create_identity(&self, id: TopicId) -> Result<Identity, Failure> {
+        StoredCut::create(self).await?;
+        let identity = Identity { id, created_ms: clock::unix_ms() };
+        match self.bucket.swap(&self.layout.identity(), &identity.encode(), None).await {
+            Ok(_) => Ok(identity),
+            Err(error) => Ok(self.identity().await?.ok_or(error)?),
+        }
     }
 }
 
@@ -121,8 +160,10 @@ pub struct Evidence {
     pub progress: BTreeMap<TopicPartition, Progress>,
     /// The histories of the partitions of `__consumer_offsets` that have had transactions.
     pub histories: BTreeMap<TopicPartition, CommitHistory>,
-    /// The keys of the histories that are corrupt. The cut cannot advance past them.
+    /// The keys of the histories that are missing or corrupt. The cut cannot advance past them.
     pub corrupt: Vec<String>,
+    /// Whether any broker has published its progress.
+    has_brokers: bool,
 }
 
 /// The lines of the intact progress objects that brokers of this generation have written.
@@ -147,11 +188,11 @@ pub async fn read_progress(
 }
 
 impl Evidence {
-    /// Reads the progress first, so that the histories are at least as recent. The caller reads the
-    /// `StoredCut` afterwards, because the histories are pruned up to it.
-    pub async fn read(archive: &Archive, generation: u32) -> Result<Self, Failure> {
+    /// Reads only the progress.
+    pub(crate) async fn of_progress(archive: &Archive, generation: u32) -> Result<Self, Failure> {
         let mut evidence = Self::default();
         for entry in read_progress(archive, generation).await? {
+            evidence.has_brokers = true;
             if let ProgressEntry::Partition(id, progress) = entry
                 && let Some(id) = TopicPartition::parse(&id)
             {
@@ -159,6 +200,30 @@ impl Evidence {
                 *known = progress.max(*known);
             }
         }
+        Ok(evidence)
+    }
+
+    /// Reads the evidence and the time of the stored cut, and adds what is lost of either to `corrupt`.
+    pub async fn read_with_cut(archive: &Archive) -> Result<(Self, Option<i64>), Failure> {
+        let before = StoredCut::read_to_replace(archive).await?;
+        let was_advanced = before.is_advanced && before.generation == archive.generation;
+        let mut evidence = Self::read(archive, archive.generation).await?;
+        if was_advanced && !evidence.has_brokers {
+            evidence.corrupt.push(archive.layout.cut_prefix() + "broker-*");
+        }
+        match StoredCut::read(archive).await {
+            Err(Failure::Corrupt(key)) => {
+                evidence.corrupt.push(key);
+                Ok((evidence, None))
+            }
+            stored => Ok((evidence, stored?.ms)),
+        }
+    }
+
+    /// Reads the progress first, so that the histories are at least as recent. The caller reads the
+    /// `StoredCut` afterwards, because the histories are pruned up to it.
+    pub async fn read(archive: &Archive, generation: u32) -> Result<Self, Failure> {
+        let mut evidence = Self::of_progress(archive, generation).await?;
         let prefix = archive.layout.cut_prefix() + "offsets-";
         let listed = archive.bucket.list(&archive.layout.cut_prefix()).await?;
         let ids =
@@ -179,6 +244,12 @@ impl Evidence {
                     Err(Failure::Corrupt(key)) => evidence.corrupt.push(key),
                     Err(failure) => return Err(failure),
                 }
+            }
+        }
+        for (id, _) in evidence.progress.iter().filter(|(_, one)| one.has_history) {
+            let key = history_key(&archive.layout, *id);
+            if !evidence.histories.contains_key(id) && !evidence.corrupt.contains(&key) {
+                evidence.corrupt.push(key);
             }
         }
         Ok(evidence)
@@ -248,10 +319,16 @@ mod tests {
         let topics = names.map(|(name, n)| (name.to_owned(), (id(n).topic_id, 1))).collect();
         let mut evidence = Evidence::default();
         for (topic, complete_ms) in [(1, 900), (2, 700)] {
-            evidence.progress.insert(id(topic), Progress { complete_ms, end: 20, log_end: 50 });
+            evidence.progress.insert(
+                id(topic),
+                Progress { complete_ms, end: 20, log_end: 50, ..Progress::default() },
+            );
         }
         assert_eq!(evidence.latest_cut(&topics, 100, 1000), 100, "a partition has no progress");
-        evidence.progress.insert(id(3), Progress { complete_ms: 800, end: 0, log_end: 0 });
+        evidence.progress.insert(
+            id(3),
+            Progress { complete_ms: 800, end: 0, log_end: 0, ..Progress::default() },
+        );
         assert_eq!(evidence.latest_cut(&topics, 100, 1000), 700);
         assert_eq!(evidence.incomplete(&topics, 750), ["out-0"]);
         let cut_with = |commits: &[(i64, i64)], evidence: &mut Evidence| {

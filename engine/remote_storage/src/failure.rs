@@ -39,7 +39,7 @@ impl Failure {
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        Self::Store(error)
+        if error.is_anchor_missing { Self::Foreign(error.to_string()) } else { Self::Store(error) }
     }
 }
 
@@ -67,8 +67,8 @@ impl fmt::Display for Failure {
                 out.write_str("a leader with a higher epoch has written to the bucket")
             }
             Self::Fenced(Fenced::Cloned) => out.write_str(
-                "another process writes to the bucket in the same leader epoch; check for a broker \
-                 with a cloned log directory",
+                "another process writes to the bucket as this broker; check for a broker with a \
+                 cloned log directory, stop the copy, and restart the original",
             ),
             Self::Fenced(Fenced::Deleted) => out.write_str("the bucket marks the topic as deleted"),
             Self::Mismatch(why) | Self::Foreign(why) | Self::Local(why) => out.write_str(why),

@@ -15,6 +15,7 @@ pub mod cut_point;
 mod encoding;
 pub mod failure;
 mod head;
+pub mod holdings;
 mod layout;
 mod object;
 pub mod objects;

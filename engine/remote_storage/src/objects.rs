@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::{Chunk, Entry, Fenced, Footer, Head, Identity, Layout, ObjectName, Owner, Writer};
-use model::{Offset, RecordBatch, TopicId, TopicPartition};
+use model::{Offset, RecordBatch, TopicPartition};
 use object_store::{Bucket, Version};
 use partition::Producers;
 use runtime::buffer::SharedBytes;
@@ -77,15 +77,6 @@ impl Archive {
         let key = self.layout.identity();
         let Some((bytes, _)) = self.bucket.get(&key).await? else { return Ok(None) };
         Ok(Some(Identity::decode(&bytes).ok_or(Failure::Corrupt(key))?))
-    }
-
-    /// Gives the directory an identity unless it has one, and returns the one that it has then.
-    pub async fn create_identity(&self, id: TopicId) -> Result<Identity, Failure> {
-        let identity = Identity { id, created_ms: clock::unix_ms() };
-        match self.bucket.swap(&self.layout.identity(), &identity.encode(), None).await {
-            Ok(_) => Ok(identity),
-            Err(error) => Ok(self.identity().await?.ok_or(error)?),
-        }
     }
 
     fn bucket_of(&self, name: ObjectName) -> &Bucket {

@@ -46,7 +46,7 @@ impl Owner {
 pub struct Identity {
     /// A random id, which a restore keeps.
     pub id: TopicId,
-    /// When it was created, in milliseconds since the Unix epoch. This is the first cut.
+    /// When it was created, in milliseconds since the Unix epoch.
     pub created_ms: i64,
 }
 

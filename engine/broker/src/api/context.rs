@@ -13,6 +13,7 @@ use crate::metadata::{standalone_controller, topics};
 use crate::network::request::{Request, ResponseTo};
 use crate::partitions::hosted_partition::{HostedPartition, Writer};
 use crate::remote_storage::lookup;
+use crate::remote_storage::{awaited_upload, purged_input};
 use crate::replication::log_dir_mover;
 use crate::shard::moves::Stored;
 use crate::shard::node::Node;
@@ -237,6 +238,23 @@ impl<'a> Partitions<'a> {
             Ok(before..start)
         };
         self.0.call_owner(id, on_owner).await
+    }
+
+    /// Uploads the records that are about to be deleted, if a restore may need them.
+    pub(crate) async fn upload_below(
+        self,
+        id: TopicPartition,
+        offset: Option<Offset>,
+        until: Nanos,
+    ) {
+        let on_owner = async move |owner: Rc<Shard>| {
+            if let Some(hosted) = owner.hosted(id) {
+                awaited_upload::upload_below(&owner, &hosted, offset, until).await;
+            }
+        };
+        if purged_input::is_kept(self.0, id) {
+            self.0.call_owner(id, on_owner).await;
+        }
     }
 
     /// Waits until all that are in sync have deleted what is below `start`: whoever leads next must not serve it again.

@@ -55,6 +55,8 @@ pub(crate) struct LeaderState {
     pub(crate) pending_since_ms: Option<i64>,
     /// The cut and the head's end for which `Archive::settled_end` was last computed, and its result.
     pub(crate) settled: Option<((i64, Offset), Offset)>,
+    /// The log start offsets that the head does not have yet, each with a time after it was set.
+    pub(crate) starts: VecDeque<(i64, Offset)>,
     /// The objects that its swaps have removed from the head, with the time of their deletion.
     pub(crate) retired: VecDeque<(Nanos, ObjectName)>,
     pub(crate) sweep_at: Nanos,
@@ -105,6 +107,8 @@ pub(crate) struct Tier {
     pub(crate) lost_object: Cell<Option<Offset>>,
     /// Neither tier has the records just below this offset, so even a compacted topic may delete up to it.
     pub(crate) lost_below: Cell<Offset>,
+    /// DeleteRecords waits for the upload of the records below this offset.
+    pub(crate) awaited_end: Cell<Offset>,
     pub(crate) pending_commits: Cell<Option<PendingCommits>>,
     /// The earliest timestamp of the commit markers that were appended since `pending_commits` was set.
     pub(crate) new_commits_ms: Cell<Option<i64>>,

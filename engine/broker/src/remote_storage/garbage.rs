@@ -4,7 +4,9 @@
 //! leader cannot pass the second step, because its followers no longer fetch from it.
 
 use crate::remote_storage::leader::Leadership;
+use crate::remote_storage::purged_input;
 use config::logging::info;
+use metadata::image::TopicImage;
 use model::Retention;
 use remote_storage::failure::Failure;
 use remote_storage::{Head, ObjectName, PartitionKey};
@@ -37,8 +39,8 @@ pub(super) async fn apply_retention(
 }
 
 /// Removes the records below the log start offset from the head, once all of the ISR have that offset.
-pub(super) async fn trim(leader: &mut Leadership<'_>) -> Result<(), Failure> {
-    let (hosted, start) = (leader.hosted, leader.hosted.log_start());
+pub(super) async fn trim(leader: &mut Leadership<'_>, topic: &TopicImage) -> Result<(), Failure> {
+    let (hosted, start) = (leader.hosted, purged_input::head_start(leader, topic.retention).await?);
     let is_behind = |head: &Head| !head.entries.is_empty() && head.start < start;
     leader.check()?;
     if !is_behind(&leader.head()) || !hosted.all_begin_at(start) {

@@ -54,6 +54,11 @@ impl Leadership<'_> {
         if leads && is_open { Ok(()) } else { Err(Failure::Ended) }
     }
 
+    /// Whether this process may remove records from the bucket. A copy of the broker must not.
+    pub(super) fn may_delete(&self) -> bool {
+        self.shard.node.remote.is_sole.load(Relaxed)
+    }
+
     /// The last head that was read or written. It can differ after `claim`.
     pub(super) fn head(&self) -> Rc<Head> {
         let stored = self.state.stored.as_ref();

@@ -5,7 +5,8 @@ use crate::partitions::remote_log::{LeaderState, Stall, TierStatus};
 use crate::remote_storage::compaction::Compaction;
 use crate::remote_storage::leader::Leadership;
 use crate::remote_storage::{
-    bootstrap, compaction, disabling, eviction, garbage, identity, topic_deletion, upload,
+    bootstrap, compaction, disabling, eviction, garbage, identity, sole_process, topic_deletion,
+    upload,
 };
 use crate::shard::shard::Shard;
 use metadata::image::{MetadataImage, TopicImage};
@@ -42,6 +43,7 @@ pub(crate) fn start(shard: &Rc<Shard>) {
     spawn(schedule(Rc::clone(shard)));
     if shard.id() == 0 {
         spawn(identity::establish(Rc::clone(shard)));
+        spawn(sole_process::watch(Rc::clone(shard)));
         spawn(topic_deletion::purge_periodically(Rc::clone(shard)));
     }
 }
@@ -113,6 +115,11 @@ fn consider(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, slots: Option<&Rc<B
         tier.is_busy.set(true);
         spawn(run_routine(Rc::clone(shard), Rc::downgrade(hosted), Rc::clone(slots)));
     }
+}
+
+/// Starts a round for a partition now, unless one is running or it is backing off.
+pub(super) fn hurry(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>) {
+    consider(shard, hosted, Some(&Budget::new(1)));
 }
 
 async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent) {
@@ -254,6 +261,7 @@ fn new_state(shard: &Shard, epoch: LeaderEpoch) -> Box<LeaderState> {
         producers: None,
         pending_since_ms: None,
         settled: None,
+        starts: VecDeque::new(),
         retired: VecDeque::new(),
         sweep_at: clock::now() + shard.node.config.remote.delete_delay,
     })
@@ -280,16 +288,21 @@ async fn lead(
         if leader.state.stored.is_none() {
             leader.read().await?;
         }
-        if is_unneeded {
+        if is_unneeded && leader.may_delete() {
             garbage::clear(leader).await?;
         }
         garbage::apply_retention(leader, topic.retention).await?;
-        garbage::trim(leader).await?;
+        if leader.may_delete() {
+            garbage::trim(leader, topic).await?;
+        }
         match rules.copies {
             true => {
                 *has_more = upload::upload_due(leader, (rules, topic.compaction.is_some())).await?
             }
             false => hosted.tier.report(|status| (status.lag_bytes, status.due_since) = (0, None)),
+        }
+        if !leader.may_delete() {
+            return Ok(());
         }
         if let Some(cleaning) = topic.compaction.filter(|_| rules.is_enabled) {
             Box::pin(compaction::compact_if_due(leader, cleaning, compaction)).await?;

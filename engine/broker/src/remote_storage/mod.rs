@@ -4,6 +4,7 @@
 //! `state_snapshots` uploads the metadata and the group offsets, and `restore` rebuilds a cluster from the bucket.
 
 mod agreement;
+pub(crate) mod awaited_upload;
 mod bootstrap;
 mod compaction;
 mod compaction_pass;
@@ -15,8 +16,10 @@ mod leader;
 pub(crate) mod lookup;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
+pub(crate) mod purged_input;
 pub(crate) mod reads;
 pub mod restore;
+mod sole_process;
 pub(crate) mod state_snapshots;
 pub(crate) mod topic_deletion;
 mod upload;

@@ -18,6 +18,7 @@ use runtime::clock::{self, Nanos};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use storage::directory::notes;
 
@@ -107,12 +108,15 @@ pub(super) async fn purge_periodically(shard: Rc<Shard>) {
     while !shard.stopping.get() {
         timer::sleep(config.task_interval).await;
         let round = async {
-            mark_noted(&shard).await?;
+            let is_sole = shard.node.remote.is_sole.load(Relaxed);
+            if is_sole {
+                mark_noted(&shard).await?;
+            }
             if clock::now() >= review_at && shard.node.metadata_as_of_ms().is_some() {
                 review(&shard).await?;
                 review_at = clock::now() + HOUR.min(config.deleted_topic_retention / 4);
             }
-            if clock::now() >= daily_at {
+            if is_sole && clock::now() >= daily_at {
                 daily_at = clock::now() + config.delete_delay;
                 if shard.is_first_broker() {
                     purge_marked(&shard).await?;
@@ -222,6 +226,7 @@ async fn purge_marked(shard: &Shard) -> Result<(), Failure> {
 
 /// Closes the heads of a deleted topic, and deletes its objects. Returns whether it had any.
 async fn purge(shard: &Shard, topic: TopicId, marks: bool) -> Result<bool, Failure> {
+    shard.remote.exclusive().await?;
     let archive = shard.remote.writable(clock::now()).await?;
     let partitions = objects_of(&archive, topic).await?;
     let marker = archive.layout.deleted(topic, today());

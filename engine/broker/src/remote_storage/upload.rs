@@ -58,6 +58,9 @@ async fn due(
     let age_ms = leader.state.pending_since_ms.map(|since| now_ms.saturating_sub(since));
     // A clock that was set back must not delay the upload.
     let is_late = age_ms.is_some_and(|ms| !(0..interval.as_millis() as i64).contains(&ms));
+    let is_late = is_late || leader.hosted.tier.awaited_end.get() > from;
+    // A clone's upload would fence the original, so only an urgent one precedes that check.
+    let limit = if is_late || leader.may_delete() { limit } else { from };
     let expired = log.retained(rules.local_retention, now_ms, log.log_end()).await?;
     let closed = expired.unwrap_or(from).max(log.active_segment_base());
     Ok(Due { limit, forced: if is_late { limit } else { closed.min(limit) }, whole: Offset::ZERO })
@@ -161,7 +164,7 @@ pub(super) async fn upload_due(
         }
     }
     if head.entries.is_empty() || head.end < start {
-        if !hosted.all_begin_at(start) {
+        if !hosted.all_begin_at(start) || !head.entries.is_empty() && !leader.may_delete() {
             return Ok(false);
         }
         head.start_at(start);

@@ -44,8 +44,10 @@ pub(crate) struct RemoteNode {
     /// In a rehearsal: the configured store, which is only read.
     source: Option<Arc<Store>>,
     pub(crate) identity: StoreIdentity,
-    /// Another process has written to the bucket as this standalone broker, which then writes nothing more.
+    /// Another process has written to the bucket as this broker, which then writes nothing more.
     pub(crate) is_clone: AtomicBool,
+    /// No other process runs as this broker, so this one may delete objects and replace snapshots.
+    pub(crate) is_sole: AtomicBool,
     /// The led partitions whose heads another writer has, or whose logs contradict them.
     disputed: Mutex<BTreeSet<TopicPartition>>,
     /// The stored cut when it was last read, or `i64::MIN`.
@@ -85,7 +87,8 @@ pub(crate) struct Remote {
     /// On shard 0: the deleted topics that the bucket does not know of yet, as they last were.
     pub(crate) deleted_topics: RefCell<BTreeMap<TopicId, Option<TopicEntry>>>,
     /// On shard 0: for the led partitions of `__consumer_offsets`, the log offset below which the
-    /// bucket has the history of all transactions, and the number of its uploads.
+    /// bucket has the history of all transactions, and the number of its versions, which is zero
+    /// while it has no object.
     pub(crate) stored_commits: RefCell<BTreeMap<TopicPartition, (Offset, i64)>>,
     pub(crate) noting_deletions: Rc<Turns<()>>,
     /// The queue of the partitions that are due for compaction in the bucket.
@@ -115,6 +118,7 @@ impl RemoteNode {
             source,
             identity: StoreIdentity::default(),
             is_clone: AtomicBool::new(false),
+            is_sole: AtomicBool::new(false),
             disputed: Mutex::default(),
             cut_ms: AtomicI64::new(i64::MIN),
             snapshots_fail_since_ms: Default::default(),
@@ -227,7 +231,27 @@ impl Remote {
 
     /// The archive for writing.
     pub(crate) async fn archive(&self) -> Result<Rc<Archive>, Failure> {
-        self.writable(Nanos(clock::now().0.saturating_sub(OWNER_LIFETIME.as_nanos() as u64))).await
+        self.writable(self.recently()).await
+    }
+
+    /// A check of the owner from this time on is recent enough for most writes.
+    pub(crate) fn recently(&self) -> Nanos {
+        Nanos(clock::now().0.saturating_sub(OWNER_LIFETIME.as_nanos() as u64))
+    }
+
+    /// The archive for writing, once no other process runs as this broker.
+    pub(crate) async fn exclusive(&self) -> Result<Rc<Archive>, Failure> {
+        let started = clock::now();
+        loop {
+            let archive = self.archive().await?;
+            if self.node.is_sole.load(Relaxed) {
+                return Ok(archive);
+            }
+            if clock::now() >= started + OWNER_LIFETIME {
+                return Err(Failure::Ended);
+            }
+            timer::sleep(IDENTITY_POLL).await;
+        }
     }
 
     /// The archive for writing, after a check that this cluster has owned it since the given time.
@@ -302,6 +326,7 @@ impl Remote {
         let is_confirmed = matches!(identity.outcome(), Some(Ok(_)));
         let mut archive = match Archive::open(Rc::clone(self.bucket()?), cluster_id).await {
             Err(Failure::Store(error)) if error.is_location_missing && is_confirmed => None,
+            Err(Failure::Foreign(_)) => None,
             opened => opened?,
         };
         if let Some((archive, store)) = archive.as_mut().zip(self.node.source.as_ref()) {
@@ -315,12 +340,16 @@ impl Remote {
             }
         };
         let found = match &archive {
-            Some(archive) => archive.identity().await?,
+            Some(archive) => match archive.identity().await {
+                Err(Failure::Foreign(_)) => None,
+                found => found?,
+            },
             None => None,
         };
         let failure = match archive.zip(found) {
             Some((archive, found)) if found.id == id => {
                 identity.on_match();
+                archive.bucket.set_anchor(archive.layout.identity());
                 return Ok(archive);
             }
             Some(_) => store_identity::taken(&location, cluster_id),

@@ -27,6 +27,7 @@ mod io_backend;
 mod listeners;
 mod live_settings;
 mod logs;
+mod lost_objects;
 mod memory_limit;
 mod metrics;
 mod monitoring;

@@ -151,7 +151,7 @@ fn committed(broker: &mut TieredBroker, group: &str) -> Option<i64> {
 }
 
 /// Starts a transaction that does not time out during the test, and writes one record in it.
-fn open_transaction(broker: &mut TieredBroker) -> Producer {
+pub(crate) fn open_transaction(broker: &mut TieredBroker) -> Producer {
     let request = InitProducerIdRequest {
         transactional_id: Some("x".to_owned()),
         transaction_timeout_ms: 600_000,
@@ -424,7 +424,7 @@ fn check_names_each_faulty_object_and_only_warns_of_unreferenced_ones() {
     let unknown = topic.with_file_name("AAAAAAAAAAAAAAAAAAAAAQ");
     std::fs::rename(topic, &unknown).unwrap();
     assert!(found("", 3, "warning").contains(&format!("{}/", key(&unknown))));
-    let result = report("restore --dry-run", home, &home.join("unused"), 0);
+    let result = report("restore --dry-run --skip-topic t", home, &home.join("unused"), 0);
     let prefixes = names(&result, "not_restored", "unknown_prefixes");
     assert_eq!(prefixes, json!([format!("{}/", key(&unknown))]));
     for name in ["head", "state/metadata", "owner"] {

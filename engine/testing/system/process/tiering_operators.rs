@@ -92,22 +92,62 @@ fn a_bucket_without_an_identity_and_a_directory_without_its_small_files_lose_not
     }
 }
 
-#[test]
-fn a_fenced_clone_marks_no_topic_as_deleted() {
-    const AT_ONCE: &str = "weir.remote.deleted.topic.retention.ms=0";
-    let (mut broker, home) = evicted(AT_ONCE);
-    let copy = temporary();
+/// Copies the log directory during a restart.
+fn copy_of(broker: &mut TieredBroker, more: &str) -> runtime::fs::TemporaryDir {
+    let (home, copy) = (broker.dir.path().to_owned(), temporary());
     broker.process.terminate();
     let copied =
         testkit::Command::new("cp").arg("-a").arg(home.join("data")).arg(copy.path()).status();
     assert!(copied.unwrap().success());
-    broker.process = Logged::start(command(&home, &settings(&home, AT_ONCE)));
+    broker.process = Logged::start(command(&home, &settings(&home, more)));
     broker.client = broker.process.client();
+    copy
+}
+
+#[test]
+fn a_fenced_clone_marks_no_topic_as_deleted() {
+    const AT_ONCE: &str = "weir.remote.deleted.topic.retention.ms=0";
+    let (mut broker, home) = evicted(AT_ONCE);
+    let copy = copy_of(&mut broker, AT_ONCE);
     continues(&mut broker);
     let clone = Logged::start(command(copy.path(), &settings(&home, AT_ONCE)));
     until("the fencing", || clone.log().contains("cloned log directory"));
     assert_eq!(weir(&format!("topic delete t -b {}", clone.address)).0, 0);
-    until("the refusal", || clone.log().contains("leaves the objects of a deleted topic"));
+    continues(&mut broker);
+    assert!(
+        !home.join("bucket").read_dir().unwrap().any(|one| one
+            .unwrap()
+            .path()
+            .join("trash")
+            .exists())
+    );
+}
+
+#[test]
+fn a_clone_with_a_shorter_retention_deletes_nothing_from_an_idle_broker() {
+    let (mut broker, home) = evicted("");
+    let copy = copy_of(&mut broker, "remote.log.manager.task.interval.ms=500");
+    broker.assert_reads_from(0);
+    let clone = Logged::start(command(copy.path(), &settings(&home, "log.retention.ms=1")));
+    until("the fencing", || clone.log().contains("cloned log directory"));
+    assert!(broker.process.log().contains("Another process uses the object store"));
+    continues(&mut broker);
+}
+
+#[test]
+fn an_unmounted_volume_gets_no_objects_and_the_snapshot_catches_up() {
+    let (mut broker, home) = evicted("");
+    let (volume, away) = (home.join("bucket"), home.join("away"));
+    std::fs::rename(&volume, &away).unwrap();
+    std::fs::create_dir(&volume).unwrap();
+    admin(&broker, "topic create meanwhile");
+    broker.write(10);
+    until("the message", || broker.process.log().contains(PAUSED));
+    until("the stall", || broker.metric(MISMATCH) == 1.0);
+    assert!(files(&volume).is_empty() && !broker.process.log().contains("discard"));
+    std::fs::remove_dir_all(&volume).unwrap();
+    std::fs::rename(&away, &volume).unwrap();
+    await_snapshot(&home, "meanwhile");
     continues(&mut broker);
 }
 

@@ -3,10 +3,12 @@
 use crate::api::context::Partitions;
 use crate::api::request_log::admin_change;
 use crate::network::request::Request;
+use crate::remote_storage::awaited_upload::UPLOAD_TIMEOUT;
 use crate::shard::response::read;
 use auth::acl::Operation;
 use config::logging::event;
-use model::{ErrorCode, Offset};
+use metadata::image::TopicImage;
+use model::{ErrorCode, Offset, TopicPartition};
 use runtime::{Slice, clock};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,9 +22,27 @@ use wire::messages::{
 const HIGH_WATERMARK: i64 = -1;
 
 /// Whether a tiered partition has lost the records below an offset, and consumers cannot get past them.
-async fn is_lost(held: Partitions<'_>, id: model::TopicPartition, offset: i64) -> bool {
+async fn is_lost(held: Partitions<'_>, id: TopicPartition, offset: i64) -> bool {
     let lost_below = held.look_at_replica(id, |hosted| hosted.tier.lost_below.get()).await;
     lost_below.is_ok_and(|below| (1..=below.0).contains(&offset))
+}
+
+/// The partition that a request may delete from, and the offset unless it is the high watermark.
+async fn check(
+    held: Partitions<'_>,
+    topic: Option<&TopicImage>,
+    asked: &DeleteRecordsPartition,
+) -> Result<(TopicPartition, Option<Offset>), ErrorCode> {
+    let known = topic.and_then(|topic| Some((topic, topic.partition(asked.partition_index)?)));
+    let (topic, id) = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    if topic.is_internal() {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    // The deletion would change the latest value of a key.
+    if topic.only_compacts && !is_lost(held, id, asked.offset).await {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    Ok((id, Some(Offset(asked.offset)).filter(|offset| offset.0 != HIGH_WATERMARK)))
 }
 
 pub(crate) async fn handle(
@@ -30,33 +50,36 @@ pub(crate) async fn handle(
     request: &Request,
 ) -> Result<DeleteRecordsResponse, WireError> {
     let asked = read::<DeleteRecordsRequest>(request)?;
-    let image = held.image();
-    let until = clock::now() + Duration::from_millis(asked.timeout_ms.max(0) as u64);
-    let (mut topics, authorizer) = (Vec::new(), held.authorizer(request));
+    let (image, authorizer, started) = (held.image(), held.authorizer(request), clock::now());
+    let (timeout, mut checked) =
+        (Duration::from_millis(asked.timeout_ms.max(0) as u64), Vec::new());
     for topic in each_once_the_last(asked.topics).await {
+        let (may, mut targets) = (authorizer.topic(Operation::Delete, &topic.name), Vec::new());
+        for asked in &topic.partitions {
+            let named = image.topic(&topic.name).map(|topic| &**topic);
+            let target = async {
+                may?;
+                check(held, named, asked).await
+            }
+            .await;
+            if let Ok((id, offset)) = target {
+                // This only starts the upload, so that those of all partitions overlap.
+                held.upload_below(id, offset, started).await;
+            }
+            targets.push(target);
+        }
+        checked.push((topic, targets));
+    }
+    let mut topics = Vec::new();
+    for (topic, targets) in checked {
         let mut partitions = Vec::new();
-        let may = authorizer.topic(Operation::Delete, &topic.name);
-        for asked in topic.partitions {
-            let named = image.topic(&topic.name);
-            let known = named.and_then(|t| t.partition(asked.partition_index));
-            let deleted = match known {
-                _ if may.is_err() => Err(may.unwrap_err()),
-                Some(_) if named.is_some_and(|topic| topic.is_internal()) => {
-                    Err(ErrorCode::InvalidTopicException)
-                }
-                // What a key's newest value is would change.
-                Some(id)
-                    if named.is_some_and(|topic| topic.only_compacts)
-                        && !is_lost(held, id, asked.offset).await =>
-                {
-                    Err(ErrorCode::PolicyViolation)
-                }
-                Some(id) => {
-                    let offset = Some(Offset(asked.offset)).filter(|o| o.0 != HIGH_WATERMARK);
-                    held.delete_records(id, offset).await
-                }
-                None => Err(ErrorCode::UnknownTopicOrPartition),
+        for (asked, target) in topic.partitions.iter().zip(targets) {
+            let deleted = async {
+                let (id, offset) = target?;
+                held.upload_below(id, offset, started + UPLOAD_TIMEOUT).await;
+                held.delete_records(id, offset).await
             };
+            let deleted = deleted.await;
             let has_deleted = deleted.as_ref().is_ok_and(|offsets| !offsets.is_empty());
             let deleted = deleted.map(|offsets| offsets.end);
             if let (Ok(start), true) = (deleted, has_deleted) {
@@ -74,7 +97,8 @@ pub(crate) async fn handle(
         }
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
-    // Only now: followers do all of them at the same time.
+    // The followers delete from all partitions at the same time.
+    let until = clock::now() + timeout;
     for topic in topics.iter_mut().filter(|_| image.has_peers()) {
         for done in topic.partitions.iter_mut().filter(|one| one.error_code == 0) {
             if let Some(id) =

@@ -9,7 +9,7 @@ use config::Config;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicId, TopicPartition};
 use object_store::ErrorKind;
-use remote_storage::cut::{Evidence, StoredCut};
+use remote_storage::cut::Evidence;
 use remote_storage::failure::Failure;
 use remote_storage::objects::{Archive, read_owner};
 use remote_storage::snapshot_format::{Header, MetadataEntry, OffsetsEntry};
@@ -50,7 +50,7 @@ pub async fn check(config: &Config, options: &CheckOptions) -> Result<CheckRepor
     let source = match Source::find(bucket, id).await {
         Ok(source) => source,
         Err(Failure::Corrupt(key)) => {
-            let problem = "the owner is corrupt, so nothing else was checked".to_owned();
+            let problem = "the owner is missing or corrupt, so nothing else was checked".to_owned();
             report.findings.push(Finding { severity: Severity::Fault, key, problem });
             return Ok(report);
         }
@@ -100,15 +100,13 @@ impl Checker<'_> {
 
     async fn check_cut(&self) -> Result<(), Failure> {
         let archive = &self.source.archive;
-        let mut corrupt = Evidence::read(archive, archive.generation).await?.corrupt;
-        for read in [archive.identity().await.map(drop), StoredCut::read(archive).await.map(drop)] {
-            match read {
-                Err(Failure::Corrupt(key)) if !corrupt.contains(&key) => corrupt.push(key),
-                Err(Failure::Corrupt(_)) => {}
-                other => other?,
-            }
+        let (evidence, stored_ms) = Evidence::read_with_cut(archive).await?;
+        for key in &evidence.corrupt {
+            self.add(Severity::Fault, key, "the object is missing or corrupt");
         }
-        corrupt.iter().for_each(|key| self.add(Severity::Fault, key, "the object is corrupt"));
+        if stored_ms.is_some() && archive.identity().await?.is_none() {
+            self.add(Severity::Fault, &archive.layout.identity(), "the object is missing");
+        }
         Ok(())
     }
 
@@ -176,7 +174,7 @@ impl Checker<'_> {
     async fn head(&self, id: TopicPartition, name: &str) -> Result<Option<Head>, Failure> {
         let problem = match self.source.head(id).await {
             Ok(Some(stored)) => return Ok(stored.version.map(|_| Head::clone(&stored.head))),
-            Ok(None) => "is missing, although the partition has objects",
+            Ok(None) => "is missing, although records were uploaded",
             Err(Failure::Corrupt(_)) => "is corrupt, or its objects leave a gap",
             Err(failure) => return Err(failure),
         };

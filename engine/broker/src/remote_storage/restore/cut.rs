@@ -7,7 +7,7 @@ use crate::remote_storage::restore::survey::Extent;
 use metadata::topic_settings::OFFSETS_TOPIC;
 use model::{Topic, TopicPartition};
 use remote_storage::Head;
-use remote_storage::cut::{CutTopics, Evidence, StoredCut};
+use remote_storage::cut::{CutTopics, Evidence};
 use remote_storage::cut_point::CutPoint;
 use remote_storage::failure::Failure;
 use remote_storage::objects::Archive;
@@ -34,16 +34,12 @@ impl Cut {
         let topics = plan.catalog.topics.iter().filter(is_in_cut);
         let topics: CutTopics =
             topics.map(|one| (one.name.to_string(), (one.id, one.partitions))).collect();
-        let evidence = Evidence::read(&source.archive, source.owner.generation).await?;
-        let stored = match (evidence.corrupt.first(), StoredCut::read(&source.archive).await) {
-            (Some(key), _) => Err(key.clone()),
-            (None, Err(Failure::Corrupt(key))) => Err(key),
-            (None, stored) => Ok(stored?),
-        };
-        let stored =
-            stored.map_err(|key| Failure::Mismatch(format!("{key} is corrupt; {WITHOUT_CUT}")))?;
+        let (evidence, stored_ms) = Evidence::read_with_cut(&source.archive).await?;
+        if let Some(key) = evidence.corrupt.first() {
+            return Err(Failure::Mismatch(format!("{key} is missing or corrupt; {WITHOUT_CUT}")));
+        }
         let latest = |stored_ms| evidence.latest_cut(&topics, stored_ms, runtime::clock::unix_ms());
-        Ok(Self { ms: stored.ms.map(latest), evidence, topics })
+        Ok(Self { ms: stored_ms.map(latest), evidence, topics })
     }
 
     /// Where a partition must end, if that is before its head's end. It also adjusts the extent.

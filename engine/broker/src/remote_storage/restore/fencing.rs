@@ -112,7 +112,7 @@ impl<'a> Takeover<'a> {
                 return Ok(false);
             }
             let ms = cut.ms.unwrap_or_else(|| clock::unix_ms().max(stored.ms.unwrap_or(0)));
-            stored.replace(&self.archive, ms).await.map(|()| true)
+            stored.replace(&self.archive, ms, false).await.map(|()| true)
         })
         .await
     }

@@ -48,6 +48,7 @@ pub(super) fn restore(
     let topics: BTreeMap<TopicId, &Topic> = topics.iter().map(|one| (one.id, one)).collect();
     let (mut groups, mut share_groups) = (BTreeSet::new(), Vec::new());
     let (mut coordinators, mut moved, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+    let mut skipped = Vec::new();
     for (id, snapshot) in &survey.offsets {
         let mut coordinator =
             Coordinator { id: *id, records: Vec::new(), entries: Vec::new(), taken_ms: 0 };
@@ -76,7 +77,9 @@ pub(super) fn restore(
                             extents.get(&TopicPartition { topic_id: topic.id, partition }),
                         ) {
                             let (name, after) = (&topic.name, one.offset);
-                            moved.push(format!("{group} in {name}-{index}: {before} to {after}"));
+                            let text = format!("{group} in {name}-{index}: {before} to {after}");
+                            skipped.extend((before < after).then(|| text.clone()));
+                            moved.push(text);
                         }
                         coordinator.records.push(record(group, topic, one, now_ms));
                     }
@@ -90,6 +93,9 @@ pub(super) fn restore(
     report.groups = groups.len();
     let message = "These committed offsets were outside the restored records, and were moved.";
     report.changed.extend(Loss::of("moved_offsets", message, moved));
+    let message = "The bucket lacks deleted records that these groups had not committed yet, so the \
+                   groups skip them.";
+    report.not_restored.extend(Loss::of("skipped_input", message, skipped));
     let message = "These snapshots are missing or corrupt, so the groups in them have no offsets.";
     report.not_restored.extend(Loss::of("offsets_snapshots", message, lost));
     let message = "These share groups start again at their share.auto.offset.reset.";

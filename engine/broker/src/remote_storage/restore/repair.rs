@@ -8,7 +8,9 @@ use crate::remote_storage::restore::source::{Snapshot, Source, for_each, open_bu
 use config::Config;
 use model::{TopicId, TopicPartition};
 use object_store::{Bucket, Listed, Version};
+use remote_storage::cut::StoredCut;
 use remote_storage::failure::Failure;
+use remote_storage::holdings::Holdings;
 use remote_storage::objects::Archive;
 use remote_storage::snapshot_format::MetadataEntry;
 use remote_storage::snapshot_slot::metadata_key;
@@ -88,7 +90,7 @@ async fn write_identity(
         other => drop(other?),
     }
     if execute {
-        Archive::create(Rc::clone(&bucket), cluster_id).await?;
+        StoredCut::create(&Archive::create(Rc::clone(&bucket), cluster_id).await?).await?;
         let identity = Identity { id, created_ms: clock::unix_ms() };
         bucket.swap(&key, &identity.encode(), version.as_ref()).await?;
     }
@@ -133,13 +135,16 @@ async fn repair_heads(
     }
     let repair = async |id: TopicPartition| {
         let name = format!("{}-{}", names[&id.topic_id], id.partition);
-        Partition { archive: &source.archive, id, name, options }.repair().await
+        Partition { archive: &source.archive, holdings: &source.holdings, id, name, options }
+            .repair()
+            .await
     };
     Ok(for_each(ids, CONCURRENCY, repair).await?.into_iter().flatten().collect())
 }
 
 struct Partition<'a> {
     archive: &'a Archive,
+    holdings: &'a Holdings,
     id: TopicPartition,
     name: String,
     options: &'a RepairOptions,
@@ -147,33 +152,16 @@ struct Partition<'a> {
 
 impl Partition<'_> {
     async fn repair(&self) -> Result<Vec<RepairStep>, Failure> {
-        let Self { archive, id, name, options } = self;
+        let Self { archive, id, options, .. } = self;
         let key = archive.layout.head(*id);
         let (bytes, version) = archive.bucket.get(&key).await?.unzip();
         let listed = archive.bucket.list(&archive.layout.partition_prefix(*id)).await?;
         let (mut head, mut steps) = match bytes.and_then(|bytes| Head::decode(&bytes)) {
             Some(head) => (head, Vec::new()),
-            None => {
-                let head =
-                    archive.head_of(*id, &rebuild::chain(self.entries(&listed).await?)).await?;
-                let count = head.entries.iter().filter(|entry| entry.data_bytes > 0).count();
-                if count == 0 && version.is_none() {
-                    return Ok(Vec::new());
-                }
-                let (start, end) = (head.start, head.end);
-                let action = format!(
-                    "rebuild the head of {name} from {count} objects, from offset {start} to the end offset {end}"
-                );
-                (
-                    head,
-                    vec![RepairStep {
-                        kind: "rebuild_head",
-                        key: key.clone(),
-                        action,
-                        refused: false,
-                    }],
-                )
-            }
+            None => match self.rebuild(&listed, version.is_some()).await? {
+                Some((head, step)) => (head, vec![step]),
+                None => return Ok(Vec::new()),
+            },
         };
         let sizes: BTreeMap<&str, u64> = listed.iter().map(|one| (&*one.key, one.bytes)).collect();
         for entry in head.entries.clone() {
@@ -191,6 +179,41 @@ impl Partition<'_> {
             self.store(&key, head, version).await?;
         }
         Ok(steps)
+    }
+
+    /// The replacement of a missing or corrupt head, unless the partition has never had records.
+    async fn rebuild(
+        &self,
+        listed: &[Listed],
+        is_corrupt: bool,
+    ) -> Result<Option<(Head, RepairStep)>, Failure> {
+        let Self { archive, holdings, id, name, options } = self;
+        let (key, mut entries) = (archive.layout.head(*id), self.entries(listed).await?);
+        entries.retain(|entry| !holdings.is_dropped(*id, entry));
+        let mut head = archive.head_of(*id, &rebuild::chain(entries)).await?;
+        if let Some(range) = holdings.ranges.get(id) {
+            head.start_at(range.start);
+        }
+        if let Some(lost) = holdings.expected(*id).filter(|_| head.entries.is_empty()) {
+            head.start_at(lost.end);
+            let (first, last) = (lost.start, lost.end.0 - 1);
+            let action = format!(
+                "skip the offsets {first} to {last} of {name}, because its head and all its objects are missing"
+            );
+            return Ok(Some((
+                head,
+                RepairStep { kind: "skip_offsets", key, action, refused: !options.skip_lost },
+            )));
+        }
+        let count = head.entries.iter().filter(|entry| entry.data_bytes > 0).count();
+        let (start, end) = (head.start, head.end);
+        let action = format!(
+            "rebuild the head of {name} from {count} objects, from offset {start} to the end offset {end}"
+        );
+        let is_needed =
+            count > 0 || is_corrupt || listed.iter().any(|one| one.key.ends_with(".data"));
+        Ok(is_needed
+            .then_some((head, RepairStep { kind: "rebuild_head", key, action, refused: false })))
     }
 
     /// The entries of all objects with an intact footer.
@@ -211,7 +234,7 @@ impl Partition<'_> {
         entry: &Entry,
         problem: &str,
     ) -> Result<RepairStep, Failure> {
-        let Self { archive, id, name, options } = self;
+        let Self { archive, id, name, options, .. } = self;
         let (object, skipped) = archive.salvage(*id, head, entry).await?;
         let refused = !skipped.is_empty() && !options.skip_lost;
         if options.execute && !refused {

@@ -16,6 +16,7 @@ use remote_storage::Layout;
 use remote_storage::commit_history::CommitHistory;
 use remote_storage::cut::history_key;
 use remote_storage::failure::Failure;
+use remote_storage::holdings::restore_key;
 use remote_storage::snapshot_format::{ClusterEntry, MetadataEntry};
 use remote_storage::snapshot_slot::{metadata_key, offsets_key};
 use runtime::clock;
@@ -63,7 +64,13 @@ pub async fn restore(config: &Config, options: &RestoreOptions) -> Result<Restor
         return Err("a restored broker cannot be a shadow; remove weir.shadow.of".to_owned());
     }
     target::check_empty(config).map_err(|error| error.to_string())?;
-    let source = Source::find(bucket, options.source_cluster.as_deref()).await.map_err(text)?;
+    let source = Source::find(bucket, options.source_cluster.as_deref()).await;
+    let source = source.map_err(|failure| match failure {
+        Failure::Corrupt(key) => {
+            format!("{key} is missing or corrupt; recover an earlier version of the object")
+        }
+        failure => text(failure),
+    })?;
     check_new_cluster_id(config, &source).await.map_err(text)?;
     source.archive.identity().await.map_err(|failure| match failure {
         Failure::Corrupt(key) => format!(
@@ -180,7 +187,11 @@ async fn execute(
         }
         Ok((id, extent))
     });
-    let extents: Extents = extents.await?.into_iter().filter(|(id, _)| is_tiered(id)).collect();
+    let extents = extents.await?;
+    let ranges = extents.iter().map(|(id, extent)| (id.to_string(), extent.start.0, extent.end.0));
+    let (key, ranges) = (restore_key(layout, report.generation), Vec::from_iter(ranges));
+    takeover.replace_snapshot(&key, clock::unix_ms(), &ranges).await?;
+    let extents: Extents = extents.into_iter().filter(|(id, _)| is_tiered(id)).collect();
     let coordinators = describe((source, survey, &cut), &plan, &extents, report);
     // New records reuse the lost offsets, so a later restore must not find the offsets from before.
     for_each(coordinators, CONCURRENCY, async |coordinator: Coordinator| {

@@ -6,8 +6,10 @@ use model::limits::PARTITIONS_PER_TOPIC_MAX;
 use model::{PartitionIndex, TopicId, TopicPartition};
 use object_store::{Bucket, Store, Version};
 use remote_storage::failure::Failure;
+use remote_storage::holdings::Holdings;
 use remote_storage::objects::{Archive, StoredHead, read_owner};
-use remote_storage::snapshot_format::{self as format, Header, TopicEntry};
+use remote_storage::snapshot_format::{self as format, Header, MetadataEntry, TopicEntry};
+use remote_storage::snapshot_slot::metadata_key;
 use remote_storage::{Layout, Owner, PartitionKey};
 use serde::de::DeserializeOwned;
 use std::cell::RefCell;
@@ -21,6 +23,8 @@ pub(super) struct Source {
     /// The `owner` of the directory, and its version.
     pub(super) owner: Owner,
     pub(super) version: Version,
+    /// Its ranges are only those of the topics that are tiered now.
+    pub(super) holdings: Holdings,
 }
 
 /// A snapshot as the bucket has it.
@@ -70,12 +74,35 @@ impl Source {
         let (owner, version) = read_owner(&bucket, &home).await?.ok_or_else(missing)?;
         let archive =
             Archive { bucket, layout, generation: owner.generation, is_fenced: true, source: None };
-        Ok(Self { archive, owner, version })
+        let mut holdings = Holdings::read(&archive).await?;
+        let mut source = Self { archive, owner, version, holdings: Holdings::default() };
+        if let Snapshot::Intact(_, entries) =
+            source.snapshot(&metadata_key(&source.archive.layout)).await?
+        {
+            let tiered = entries.into_iter().filter_map(|entry| match entry {
+                MetadataEntry::Topic(topic) if topic.is_tiered => TopicId::parse(&topic.id),
+                _ => None,
+            });
+            let tiered = BTreeSet::from_iter(tiered);
+            holdings.ranges.retain(|id, _| tiered.contains(&id.topic_id));
+        }
+        source.holdings = holdings;
+        Ok(source)
     }
 
     async fn only_home(bucket: &Bucket, unknown_id: Option<&str>) -> Result<String, Failure> {
         let homes = Vec::from_iter(homes(bucket).await?);
         let list = homes.join(", ");
+        if homes.is_empty() || unknown_id.is_some() {
+            for directory in bucket.list_directories("").await? {
+                let layout = Layout::of(&directory);
+                if unknown_id.is_none_or(|id| id == directory)
+                    && bucket.get(&metadata_key(&layout)).await?.is_some()
+                {
+                    return Err(Failure::Corrupt(layout.owner()));
+                }
+            }
+        }
         Err(Failure::Mismatch(match (&homes[..], unknown_id) {
             ([home], None) => return Ok(home.clone()),
             ([], _) => format!("the store has no Weir cluster; check {STORE_URL}"),
@@ -100,11 +127,13 @@ impl Source {
         Ok(read.unwrap_or_else(Snapshot::Unreadable))
     }
 
-    /// The topics that have a prefix.
+    /// The topics that have a prefix, or must have one.
     pub(super) async fn topics(&self) -> Result<BTreeSet<TopicId>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let names = bucket.list_directories(&layout.prefix()).await?;
-        Ok(names.iter().filter_map(|name| TopicId::parse(name)).collect())
+        let expected = self.holdings.ranges.iter().filter(|(_, range)| !range.is_empty());
+        let listed = names.iter().filter_map(|name| TopicId::parse(name));
+        Ok(listed.chain(expected.map(|(id, _)| id.topic_id)).collect())
     }
 
     /// The deleted topics whose objects are still kept, with their last state if that is known. The
@@ -131,7 +160,7 @@ impl Source {
         Ok(markers.iter().filter_map(|one| Some(layout.parse_deleted(&one.key)?.0)).collect())
     }
 
-    /// The partitions of a topic that have a prefix.
+    /// The partitions of a topic that have a prefix, or must have one.
     pub(super) async fn partitions(
         &self,
         topic_id: TopicId,
@@ -139,18 +168,25 @@ impl Source {
         let Archive { bucket, layout, .. } = &self.archive;
         let names = bucket.list_directories(&layout.topic_prefix(topic_id)).await?;
         let indexes = names.iter().filter_map(|name| name.parse().ok());
+        let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+        let expected = self.holdings.ranges.range(id(0)..id(PARTITIONS_PER_TOPIC_MAX));
+        let expected =
+            expected.filter(|(_, range)| !range.is_empty()).map(|(id, _)| id.partition.0);
+        let indexes = indexes.chain(expected);
         let indexes: BTreeSet<i32> =
             indexes.filter(|index| (0..PARTITIONS_PER_TOPIC_MAX).contains(index)).collect();
-        let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
         Ok(indexes.into_iter().map(id).collect())
     }
 
-    /// Reads a head. Returns `None` if the head is lost, which means that objects exist without it.
+    /// Reads a head. Returns `None` if the head is lost, which means that the partition has or had objects.
     pub(super) async fn head(&self, id: TopicPartition) -> Result<Option<StoredHead>, Failure> {
         let Archive { bucket, layout, .. } = &self.archive;
         let stored = self.archive.head(id).await?;
         if stored.version.is_some() {
             return Ok(Some(stored));
+        }
+        if self.holdings.expected(id).is_some() {
+            return Ok(None);
         }
         let listed = bucket.list(&layout.partition_prefix(id)).await?;
         let mut keys = listed.iter().filter_map(|object| layout.parse(&object.key));

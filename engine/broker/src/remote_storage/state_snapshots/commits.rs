@@ -25,6 +25,7 @@ pub(super) struct Commits {
     slot: Slot,
     read_at: Nanos,
     store_at: Nanos,
+    /// The number of versions that it has read or uploaded. It is zero while there is no object.
     uploads: i64,
 }
 
@@ -43,12 +44,13 @@ impl Commits {
         let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
         let Some(epoch) = placed.map(|placed| placed.leader_epoch) else { return Ok(false) };
         self.read_at = now + config.task_interval;
-        let archive = shard.remote.archive().await?;
+        let archive = shard.remote.exclusive().await?;
         let key = history_key(&archive.layout, id);
         let history = match self.known.take().filter(|(_, read_in)| *read_in == epoch) {
             Some((history, _)) => history,
             None => match read_entries(&archive.bucket, &key).await {
                 Ok(stored) => {
+                    self.uploads = if stored.is_some() { self.uploads + 1 } else { 0 };
                     CommitHistory::of(stored.map(|(_, lines, _)| lines).unwrap_or_default())
                 }
                 // The log still has the commits that were not compacted.
@@ -69,7 +71,10 @@ impl Commits {
             return Ok(false);
         }
         history.prune(cut_ms);
-        if history.is_dirty && (is_forced || now >= self.store_at) {
+        // The slot replaces an object that was lost meanwhile.
+        if (history.is_dirty || is_forced && self.uploads > 0)
+            && (is_forced || now >= self.store_at)
+        {
             let (generation, is_cluster) = (archive.generation, shard.node.is_member());
             let stamp = Stamp { generation, is_cluster, epoch: epoch.0, offset: history.next };
             let content = content_of(history.entries_to_store());

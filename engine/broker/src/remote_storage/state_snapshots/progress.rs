@@ -59,7 +59,7 @@ pub(super) async fn publish_periodically(shard: Rc<Shard>) {
 
 impl Publisher {
     async fn round(&mut self, shard: &Rc<Shard>) -> Result<(), Failure> {
-        let (archive, config) = (shard.remote.archive().await?, &shard.node.config.remote);
+        let (archive, config) = (shard.remote.exclusive().await?, &shard.node.config.remote);
         let (poll, now) = (config.task_interval * QUESTION_INTERVALS, clock::now());
         if now >= self.ask_at {
             let question = archive.bucket.get(&question_key(&archive.layout)).await?;
@@ -100,8 +100,8 @@ impl Publisher {
         for (id, progress) in sampled {
             is_new |= next.get(&id).is_none_or(|known| known.end != progress.end);
             let known = next.entry(id).or_insert(progress);
-            *known =
-                Progress { complete_ms: progress.complete_ms.max(known.complete_ms), ..progress };
+            let complete_ms = progress.complete_ms.max(known.complete_ms);
+            *known = Progress { complete_ms, head: progress.head.or(known.head), ..progress };
         }
         if !is_new {
             return Ok(());
@@ -147,15 +147,16 @@ async fn advance_cut(shard: &Shard, archive: &Archive) -> Result<(), Failure> {
         Some(_) => Evidence::read(archive, archive.generation).await?,
         None => Evidence::default(),
     };
-    let stored = StoredCut::read(archive).await?;
-    let Some(mut cut_ms) = stored.ms else { return Ok(()) };
+    let stored = StoredCut::read_to_replace(archive).await?;
+    // The evidence replaces a lost cut, once it covers every partition.
+    let mut cut_ms = stored.ms.unwrap_or_else(|| shard.node.remote.cut_ms.load(Relaxed));
     if let Some(as_of_ms) = as_of_ms {
         let topics = image.by_name.values().filter(|topic| is_in_cut(topic));
         let topics =
             topics.map(|topic| (topic.name.to_string(), (topic.id, topic.count()))).collect();
         let latest_ms = evidence.latest_cut(&topics, cut_ms, as_of_ms);
         if latest_ms > cut_ms {
-            stored.replace(archive, latest_ms).await?;
+            stored.replace(archive, latest_ms, true).await?;
             cut_ms = latest_ms;
         }
     }
@@ -198,9 +199,14 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
             continue;
         };
         let (rules, is_offsets) = (&topic.tiering, topic.name == OFFSETS_TOPIC);
+        let head = hosted.tier.head().filter(|head| head.sequence > 0);
+        let head = head.map(|head| (head.start.0, head.end.0));
         // A topic whose uploads are off or delayed would hold back all others.
         if !has_transactions || !is_offsets && (!rules.copies || rules.copy_lag.is_some()) {
-            all.insert(hosted.id, Progress { complete_ms: until_ms, end: -1, log_end: -1 });
+            all.insert(
+                hosted.id,
+                Progress { complete_ms: until_ms, end: -1, log_end: -1, head, has_history: false },
+            );
             continue;
         }
         let uploaded = match is_offsets {
@@ -211,7 +217,8 @@ async fn sample_shard(shard: Rc<Shard>, stored: Arc<StoredCommits>) -> Partition
         if let Some(earliest_ms) = earliest_decision(&shard, &hosted, from).await {
             let complete_ms = until_ms.min(earliest_ms.saturating_sub(1));
             let log_end = if is_offsets { end } else { hosted.log.log_end().0 };
-            all.insert(hosted.id, Progress { complete_ms, end, log_end });
+            let has_history = is_offsets && end > 0;
+            all.insert(hosted.id, Progress { complete_ms, end, log_end, head, has_history });
         }
     }
     all

@@ -73,7 +73,7 @@ async fn upload_metadata(shard: Rc<Shard>) {
             (slot, due_at) = (None, Nanos(0));
         } else if clock::now() >= due_at || !image.ptr_eq(&uploaded) {
             let upload = async {
-                let archive = shard.remote.archive().await?;
+                let archive = shard.remote.exclusive().await?;
                 let (key, captured) =
                     (metadata_key(&archive.layout), capture::metadata(&shard).await);
                 write(&archive, slot.get_or_insert_default(), &key, captured).await
@@ -150,7 +150,7 @@ async fn upload_partition(
     if !is_due {
         return offsets.commits.upload(shard, id, false).await;
     }
-    let archive = shard.remote.archive().await?;
+    let archive = shard.remote.exclusive().await?;
     let captured = shard.call(shard.owner_of(id), move |owner| capture::offsets(owner, id)).await;
     let Some(captured) = captured else { return Ok(false) };
     // A restore can take back only the commits that the history has.

@@ -188,3 +188,29 @@ fn a_cluster_that_has_a_topic_cancels_the_deletion_by_its_clone() {
     first.until_evicted(1);
     first.check_records(0);
 }
+
+#[test]
+fn purged_records_stay_in_the_bucket_until_the_cut_has_passed() {
+    let rare = [("weir.remote.upload.interval.ms", "3000")];
+    let mut stage = Stage::new(0, 3, FakeStore::new(), &rare).with_topic(2);
+    stage.set("local.retention.bytes", "-2");
+    // The commit in the other partition holds the cut back until its upload.
+    stage.run.visit(async |mut leaders| {
+        let producer = loop {
+            if let Some(producer) = leaders.init("x").await {
+                break producer;
+            }
+        };
+        let batch = batch(0, Some((producer, 0, true)));
+        leaders.send_batch_in("x", (TOPIC, 1), &batch, 0).await.unwrap();
+        leaders.end("x", producer, true, 0).await.unwrap();
+    });
+    stage.set_faults(|request| request.key.ends_with("/1/head").then_some(Fault::Unavailable));
+    stage.write(1);
+    stage.delete_below(1);
+    assert_eq!((stage.head().start.0, stage.head().end.0), (0, 1));
+    stage.pass(5_000);
+    assert_eq!((stage.offsets().0, stage.head().start.0), (1, 0));
+    stage.heal_store();
+    stage.until("the deletion", |stage| stage.head().start.0 == 1);
+}

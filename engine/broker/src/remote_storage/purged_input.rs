@@ -1,0 +1,44 @@
+//! Keeps the records that DeleteRecords removes in the bucket until the cut has passed their deletion.
+//!
+//! An exactly-once application, such as Kafka Streams, purges its input once it has committed it. A
+//! restore takes its offsets back to the cut, so it needs that input again. DeleteRecords therefore
+//! waits for the upload, and the head's start follows the log start offset as of the cut.
+
+use crate::remote_storage::leader::Leadership;
+use crate::shard::shard::Shard;
+use metadata::topic_settings::TRANSACTIONS_TOPIC;
+use model::{Offset, Retention, TopicPartition};
+use remote_storage::cut::CLOCK_SKEW_MS_MAX;
+use remote_storage::failure::Failure;
+use runtime::clock;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Whether a restore may need this partition's records as the input of a transaction.
+pub(crate) fn is_kept(shard: &Shard, id: TopicPartition) -> bool {
+    let image = shard.image();
+    let rules = image.by_id.get(&id.topic_id).map(|topic| &topic.tiering);
+    shard.node.tiers()
+        && image.topic(TRANSACTIONS_TOPIC).is_some()
+        && rules.is_some_and(|rules| rules.is_enabled && rules.copies && rules.copy_lag.is_none())
+}
+
+/// The offset at which the head may start. Retention does not wait for the cut.
+pub(super) async fn head_start(
+    leader: &mut Leadership<'_>,
+    retention: Retention,
+) -> Result<Offset, Failure> {
+    let (shard, hosted, head) = (leader.shard, leader.hosted, leader.head());
+    let (start, starts, now_ms) = (hosted.log_start(), &mut leader.state.starts, clock::unix_ms());
+    starts.retain(|(_, start)| *start > head.start);
+    if start <= head.start || head.entries.is_empty() || !is_kept(shard, hosted.id) {
+        return Ok(start);
+    }
+    if starts.back().is_none_or(|(_, last)| *last < start) {
+        starts.push_back((now_ms + CLOCK_SKEW_MS_MAX * i64::from(shard.node.is_member()), start));
+    }
+    let cut_ms = shard.node.remote.cut_ms.load(Relaxed);
+    let passed = starts.iter().take_while(|(ms, _)| *ms <= cut_ms).last();
+    let passed = passed.map_or(head.start, |(_, start)| *start);
+    let unuploaded_bytes = hosted.log.bytes_from(head.end).await?;
+    Ok(head.retained(passed, retention, unuploaded_bytes, now_ms).min(start))
+}
