@@ -74,6 +74,7 @@ unpack_packages() {
     rm -rf "$root"/usr/lib/*/gconv "$root"/usr/bin/{bashbug,clear_console} "$root/etc/skel"
     find "$root/usr/share" -mindepth 1 -maxdepth 1 ! -name doc ! -name common-licenses \
         -exec rm -r {} +
+    rm -rf "$root"/usr/share/doc/*/examples
     find "$root/usr/share/doc" -mindepth 2 ! -name copyright -delete
 }
 
