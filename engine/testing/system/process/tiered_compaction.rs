@@ -86,7 +86,12 @@ fn batch(pairs: &[Pair], producer: Option<(Producer, i32, bool)>, codec: Compres
 }
 
 fn store_with(settings: &str) -> impl Fn(&Path) -> String {
-    move |dir| format!("{} weir.journal.bytes=0 {settings}", directory_store(dir))
+    move |dir| {
+        format!(
+            "{} weir.journal.bytes=0 weir.remote.snapshot.interval.ms=100 {settings}",
+            directory_store(dir)
+        )
+    }
 }
 
 /// What these tests do with the topic `t`.
