@@ -17,6 +17,7 @@ use crate::step::{Now, Ticket, Topics};
 use crate::streams::config::StreamsGroupConfig;
 use crate::streams::group::StreamsGroup;
 use crate::streams::records::{Key as StreamsKey, StreamsGroupRecord};
+use crate::topic_index::TopicIndex;
 use model::{ErrorCode, GroupId, Producer, ProducerId};
 use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -75,6 +76,7 @@ pub struct GroupCoordinator {
     deadlines: BTreeSet<(u64, GroupId)>,
     /// Patterns that members of the consumer protocol want topics by.
     pub(crate) patterns: Patterns,
+    pub(crate) topic_index: TopicIndex,
     random: u64,
 }
 
@@ -90,6 +92,7 @@ impl GroupCoordinator {
             commits: 0,
             deadlines: BTreeSet::new(),
             patterns: Patterns::default(),
+            topic_index: TopicIndex::default(),
             random: seed,
         }
     }
@@ -111,6 +114,7 @@ impl GroupCoordinator {
                 }
                 let place = self.groups.entry(GroupId::new(&group)).or_insert_with(fresh);
                 place.offsets.set(&topic, partition, value);
+                self.topic_index.on_commit(&topic, &group);
                 place.pending_offsets.forget_before(&topic, partition, u64::MAX);
             }
             StoredRecord::Offset { group, topic, partition, value: None } => {
@@ -245,6 +249,9 @@ impl GroupCoordinator {
                 }
             }
             self.look_later(&id);
+            if !matches!(self.groups[&id].kind, Kind::Classic(_)) {
+                self.topic_index.assigned.insert(id);
+            }
         }
     }
 

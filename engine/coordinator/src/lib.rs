@@ -24,6 +24,7 @@ mod relocation;
 mod share;
 mod step;
 mod streams;
+mod topic_index;
 mod transaction;
 mod transaction_coordinator;
 mod transaction_records;

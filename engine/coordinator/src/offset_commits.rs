@@ -59,6 +59,7 @@ impl GroupCoordinator {
                         let group = &request.group_id;
                         let record = offset_record(group, &topic.name, index, Some(&value));
                         self.effects.records.push(record);
+                        self.topic_index.on_commit(&topic.name, group);
                         let place = self.groups.entry(GroupId::new(group));
                         let group = place.or_insert_with(|| Group::new(now.unix_ms));
                         group.offsets.set(&topic.name, index, value);
@@ -262,29 +263,40 @@ impl GroupCoordinator {
         OffsetDeleteResponse { topics, ..Default::default() }
     }
 
-    /// Topics came, went or grew: offsets of those that are gone are forgotten, and consumer groups that want any of
-    /// them assign anew.
+    /// Compares every group with the topics. It deletes the offsets of deleted topics, and starts a new
+    /// assignment where a subscribed topic was created, was deleted or has grown.
     pub fn on_topics(&mut self, topics: &dyn Topics) {
-        // One may have been deleted and made again since this was last told.
-        let is_gone = |now: Option<_>, of: Option<_>| now.is_none() || of.is_some() && of != now;
-        let id_of = |topic: &str| topics.find(topic).map(|(id, _)| id);
-        self.follow_topics(topics);
+        self.follow_topics(None, topics);
         self.share_groups_follow(topics);
         self.streams_groups_follow(topics);
-        for (id, group) in &mut self.groups {
-            let mut gone = std::collections::BTreeSet::new();
-            for (topic, partitions) in &group.offsets.by_topic {
-                let now = id_of(topic);
-                let old = partitions.iter().filter(|(_, value)| is_gone(now, value.topic_id));
-                gone.extend(old.map(|(partition, _)| (topic.clone(), *partition)));
-            }
-            let pending = group.pending_offsets.values();
-            let old = pending.filter(|((topic, _), value)| is_gone(id_of(topic), value.topic_id));
-            gone.extend(old.map(|(place, _)| place.clone()));
-            for (topic, partition) in gone {
-                group.offsets.remove(&topic, partition);
-                group.pending_offsets.forget_before(&topic, partition, u64::MAX);
-                self.effects.records.push(offset_record(id, &topic, partition, None));
+        for name in Vec::from_iter(self.topic_index.committers.keys().cloned()) {
+            self.delete_stale_offsets(&name, topics);
+        }
+    }
+
+    /// As `on_topics`, if only the topics with these sorted names have changed since the last call.
+    pub fn on_changed_topics(&mut self, names: &[&str], topics: &dyn Topics) {
+        self.follow_topics(Some(names), topics);
+        self.share_groups_follow(topics);
+        self.streams_groups_follow(topics);
+        names.iter().for_each(|name| self.delete_stale_offsets(name, topics));
+    }
+
+    /// The topic may have been deleted and created again.
+    fn delete_stale_offsets(&mut self, topic: &str, topics: &dyn Topics) {
+        let now = topics.find(topic).map(|(id, _)| id);
+        let is_gone = |of: Option<TopicId>| now.is_none() || of.is_some() && of != now;
+        for id in self.topic_index.committers.get(topic).into_iter().flatten() {
+            let Some(group) = self.groups.get_mut(id) else { continue };
+            let committed = group.offsets.by_topic.get(topic).into_iter().flatten();
+            let pending = group.pending_offsets.values().filter(|((name, _), _)| name == topic);
+            let all = committed.chain(pending.map(|((_, partition), value)| (partition, value)));
+            let gone =
+                all.filter(|(_, value)| is_gone(value.topic_id)).map(|(partition, _)| *partition);
+            for partition in std::collections::BTreeSet::from_iter(gone) {
+                group.offsets.remove(topic, partition);
+                group.pending_offsets.forget_before(topic, partition, u64::MAX);
+                self.effects.records.push(offset_record(id, topic, partition, None));
             }
         }
     }
@@ -318,6 +330,7 @@ impl GroupCoordinator {
             }
             self.drop_if_nothing_is_left(&id);
         }
+        self.topic_index.prune(&self.groups);
     }
 
     /// An empty group without offsets has nothing to be known for.

@@ -116,6 +116,7 @@ impl GroupCoordinator {
         self.commits += 1;
         let place = self.groups.entry(GroupId::new(group));
         let place = place.or_insert_with(|| Group::new(unix_ms));
+        self.topic_index.on_commit(&key.0, group);
         place.pending_offsets.set(id, key, self.commits, value);
         self.in_transactions.entry(id).or_default().insert(GroupId::new(group));
     }

@@ -340,7 +340,8 @@ impl GroupCoordinator {
     }
 
     fn patterns_in_use(&self) -> BTreeSet<String> {
-        let groups = self.groups.values().filter_map(|group| group.consumer());
+        let groups =
+            self.topic_index.assigned.iter().filter_map(|id| self.groups.get(id)?.consumer());
         let members = groups.flat_map(|group| group.members.values());
         let patterns = members.map(|member| &member.metadata.pattern);
         patterns.filter(|pattern| !pattern.is_empty()).cloned().collect()
@@ -460,14 +461,28 @@ impl GroupCoordinator {
     }
 
     /// Groups that want topics which came, went or grew are to assign anew.
-    pub(crate) fn follow_topics(&mut self, topics: &dyn Topics) {
+    pub(crate) fn follow_topics(&mut self, changed: Option<&[&str]>, topics: &dyn Topics) {
         let in_use = self.patterns_in_use();
         self.patterns.keep(&in_use);
-        self.patterns.on_topics(topics);
-        for (id, group) in &mut self.groups {
+        match changed {
+            Some(names) => self.patterns.on_changed_topics(names, topics),
+            None => self.patterns.on_topics(topics),
+        }
+        for id in &self.topic_index.assigned {
+            let Some(group) = self.groups.get_mut(id) else { continue };
             let Some(group) = group.consumer_mut().filter(|group| !group.members.is_empty()) else {
                 continue;
             };
+            let mut members = group.members.values().map(|member| &member.metadata);
+            let may_differ = changed.is_none_or(|names| {
+                members.any(|one| {
+                    !one.pattern.is_empty()
+                        || one.topics.iter().any(|topic| names.binary_search(&&**topic).is_ok())
+                })
+            });
+            if !may_differ {
+                continue;
+            }
             let wanted = group.subscribed_topics(&mut self.patterns, topics);
             let hash = ConsumerGroup::hash_of(&wanted, topics);
             if hash != group.topics_hash {

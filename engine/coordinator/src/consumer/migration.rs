@@ -35,6 +35,7 @@ impl GroupCoordinator {
                 return Err(Refused(ErrorCode::GroupIdNotFound, why));
             }
         };
+        self.topic_index.assigned.insert(GroupId::new(id));
         let opened = if classic.is(GroupState::Empty) {
             ConsumerGroup::new(classic.generation.max(0), now.unix_ms)
         } else {

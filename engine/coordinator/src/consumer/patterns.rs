@@ -87,6 +87,23 @@ impl Patterns {
         self.known.retain(|pattern, _| in_use.contains(pattern));
     }
 
+    /// Matches the names of topics that were created, and forgets those that were deleted.
+    pub(crate) fn on_changed_topics(&mut self, changed: &[&str], topics: &dyn Topics) {
+        if self.known.is_empty() {
+            return self.names.clear();
+        }
+        for name in changed {
+            let exists = topics.find(name).is_some();
+            let matching = self.known.values_mut().filter(|(regex, _)| regex.is_match(name));
+            for names in matching.map(|(_, names)| names).chain([&mut self.names]) {
+                match exists {
+                    true => names.insert((*name).to_owned()),
+                    false => names.remove(*name),
+                };
+            }
+        }
+    }
+
     /// These are the topics now. Only names that are new are matched.
     pub(crate) fn on_topics(&mut self, topics: &dyn Topics) {
         if self.known.is_empty() {

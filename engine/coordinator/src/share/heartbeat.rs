@@ -258,6 +258,7 @@ impl GroupCoordinator {
             let group = place.or_insert_with(|| Group::new(now.unix_ms));
             if is_untaken(group) {
                 group.kind = Kind::Share(Box::default());
+                self.topic_index.assigned.insert(GroupId::new(id));
             }
         }
         match self.groups.get_mut(id).map(|group| &mut group.kind) {
@@ -377,7 +378,8 @@ impl GroupCoordinator {
 
     /// Topics came, went or grew: groups that want them are to assign anew, and know of no state of those that went.
     pub(crate) fn share_groups_follow(&mut self, topics: &dyn Topics) {
-        for (id, group) in &mut self.groups {
+        for id in &self.topic_index.assigned {
+            let Some(group) = self.groups.get_mut(id) else { continue };
             let Kind::Share(group) = &mut group.kind else { continue };
             let before = group.with_state.all.len();
             group.with_state.retain(|topic| topics.name_of(*topic).is_some());

@@ -334,6 +334,7 @@ impl GroupCoordinator {
         };
         self.effects.records.extend(group.tombstones(id));
         group.kind = Kind::Streams(Box::new(StreamsGroup::new(epoch.max(1), now.unix_ms)));
+        self.topic_index.assigned.insert(GroupId::new(id));
         Ok(())
     }
 
@@ -476,7 +477,8 @@ impl GroupCoordinator {
 
     /// Topics came, went or grew: applications that need them are to be looked at again.
     pub(crate) fn streams_groups_follow(&mut self, topics: &dyn Topics) {
-        for (id, group) in &mut self.groups {
+        for id in &self.topic_index.assigned {
+            let Some(group) = self.groups.get_mut(id) else { continue };
             let Kind::Streams(group) = &mut group.kind else { continue };
             if group.hash_now(topics) == group.topics_hash {
                 continue;
