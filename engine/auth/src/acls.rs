@@ -6,6 +6,7 @@
 use crate::Identity;
 use crate::acl::{ANY, Acl, Filter, Kind, Operation};
 use crate::host::HostRange;
+use rpds::RedBlackTreeMapSync as Map;
 use std::collections::BTreeMap;
 
 /// The principal of rules for all.
@@ -14,30 +15,38 @@ const EVERYBODY: &str = "User:*";
 /// The UUID that identifies an ACL in the metadata log.
 pub type AclId = [u8; 16];
 
-/// The ACLs of one resource pattern. Each has a count, because identical ACLs can have different
-/// ids.
-type Same = BTreeMap<Acl, usize>;
+/// The ACLs of one resource pattern, by principal. Identical ACLs can have different ids.
+type OfPattern = Map<String, BTreeMap<AclId, Acl>>;
 
 /// The ACLs of one resource type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OfKind {
-    literal: BTreeMap<String, Same>,
-    prefixed: BTreeMap<String, Same>,
-    /// The lengths that prefixes have, and how many have them: only those parts of a name are looked for.
+    literal: Map<String, OfPattern>,
+    prefixed: Map<String, OfPattern>,
+    /// The number of prefixes of each length. Only those parts of a name are looked up.
     lengths: BTreeMap<usize, usize>,
 }
 
 impl OfKind {
-    fn named(&mut self, is_prefix: bool) -> &mut BTreeMap<String, Same> {
+    fn named(&mut self, is_prefix: bool) -> &mut Map<String, OfPattern> {
         if is_prefix { &mut self.prefixed } else { &mut self.literal }
+    }
+
+    /// The patterns that match a resource's name.
+    fn matching(&self, name: &str) -> impl Iterator<Item = &OfPattern> {
+        let literal = [name, ANY].into_iter().filter_map(|name| self.literal.get(name));
+        let prefixes = self.lengths.keys().filter_map(|length| name.get(..*length));
+        literal.chain(prefixes.filter_map(|prefix| self.prefixed.get(prefix)))
     }
 }
 
-/// All ACLs of a cluster, indexed by resource so that authorization does not scan them.
+/// All ACLs of a cluster, with indexes by resource and by principal. A clone shares its entries, so a
+/// change costs the same at any number of ACLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
-    all: BTreeMap<AclId, Acl>,
+    all: Map<AclId, Acl>,
     kinds: BTreeMap<Kind, OfKind>,
+    by_principal: Map<String, Map<AclId, ()>>,
 }
 
 impl Acls {
@@ -50,7 +59,7 @@ impl Acls {
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.all.len()
+        self.all.size()
     }
 
     /// All, by their ids.
@@ -63,7 +72,8 @@ impl Acls {
     pub fn has(&self, acl: &Acl) -> bool {
         let Some(of) = self.kinds.get(&acl.kind) else { return false };
         let named = if acl.is_prefix { &of.prefixed } else { &of.literal };
-        named.get(&acl.name).is_some_and(|known| known.contains_key(acl))
+        let known = named.get(&acl.name).and_then(|known| known.get(&acl.principal));
+        known.is_some_and(|known| known.values().any(|known| known == acl))
     }
 
     /// Adds one.
@@ -73,9 +83,9 @@ impl Acls {
         if acl.is_prefix {
             *of.lengths.entry(acl.name.len()).or_default() += 1;
         }
-        let same = of.named(acl.is_prefix).entry(acl.name.clone()).or_default();
-        *same.entry(acl.clone()).or_default() += 1;
-        self.all.insert(id, acl);
+        entry(entry(of.named(acl.is_prefix), &acl.name), &acl.principal).insert(id, acl.clone());
+        entry(&mut self.by_principal, &acl.principal).insert_mut(id, ());
+        self.all.insert_mut(id, acl);
     }
 
     /// The ACL with this id.
@@ -86,16 +96,26 @@ impl Acls {
 
     /// Takes one away. Whether it was there.
     pub fn remove(&mut self, id: &AclId) -> bool {
-        let Some(acl) = self.all.remove(id) else { return false };
+        let Some(acl) = self.all.get(id).cloned() else { return false };
+        self.all.remove_mut(id);
+        let ids = entry(&mut self.by_principal, &acl.principal);
+        ids.remove_mut(id);
+        if ids.is_empty() {
+            self.by_principal.remove_mut(&acl.principal);
+        }
         let of = self.kinds.get_mut(&acl.kind).expect("there since it was added");
         if acl.is_prefix {
             take_one(&mut of.lengths, &acl.name.len());
         }
         let named = of.named(acl.is_prefix);
-        let same = named.get_mut(&acl.name).expect("there since it was added");
-        take_one(same, &acl);
-        if same.is_empty() {
-            named.remove(&acl.name);
+        let pattern = entry(named, &acl.name);
+        let own = entry(pattern, &acl.principal);
+        own.remove(id);
+        if own.is_empty() {
+            pattern.remove_mut(&acl.principal);
+        }
+        if pattern.is_empty() {
+            named.remove_mut(&acl.name);
         }
         if of.literal.is_empty() && of.prefixed.is_empty() {
             self.kinds.remove(&acl.kind);
@@ -106,8 +126,30 @@ impl Acls {
     /// Those that a filter means.
     #[must_use]
     pub fn find(&self, filter: &Filter<'_>) -> Vec<(AclId, Acl)> {
-        let found = self.all.iter().filter(|(_, acl)| filter.matches(acl));
+        let candidates: BTreeMap<&AclId, &Acl> = match (filter.name, filter.principal) {
+            (Some(name), principal) => {
+                let patterns = self.kinds.values().flat_map(|of| of.matching(name));
+                let mut found = BTreeMap::new();
+                for pattern in patterns {
+                    match principal {
+                        Some(principal) => {
+                            found.extend(pattern.get(principal).into_iter().flatten())
+                        }
+                        None => found.extend(pattern.values().flatten()),
+                    }
+                }
+                found
+            }
+            (None, Some(principal)) => self.of_principal(principal).collect(),
+            (None, None) => self.all.iter().collect(),
+        };
+        let found = candidates.into_iter().filter(|(_, acl)| filter.matches(acl));
         found.map(|(id, acl)| (*id, acl.clone())).collect()
+    }
+
+    fn of_principal(&self, principal: &str) -> impl Iterator<Item = (&AclId, &Acl)> {
+        let ids = self.by_principal.get(principal).into_iter().flat_map(Map::keys);
+        ids.map(|id| (id, &self.all[id]))
     }
 
     /// Whether somebody may do something; `None`: no rule speaks of it.
@@ -121,16 +163,16 @@ impl Acls {
     ) -> Option<bool> {
         let of = self.kinds.get(&kind)?;
         let (mut speaks, mut allowed) = (false, false);
-        let literal = [name, ANY].into_iter().filter_map(|name| of.literal.get(name));
-        let begins = of.lengths.keys().filter_map(|length| name.get(..*length));
-        let prefixed = begins.filter_map(|begin| of.prefixed.get(begin));
-        for acl in literal.chain(prefixed).flat_map(BTreeMap::keys) {
+        for pattern in of.matching(name) {
             speaks = true;
-            if is_of(acl, who) && covers(acl, operation) {
-                if !acl.allows {
-                    return Some(false);
+            let own = [&*who.principal, EVERYBODY].into_iter().filter_map(|one| pattern.get(one));
+            for acl in own.flat_map(BTreeMap::values) {
+                if is_of(acl, who) && covers(acl, operation) {
+                    if !acl.allows {
+                        return Some(false);
+                    }
+                    allowed = true;
                 }
-                allowed = true;
             }
         }
         speaks.then_some(allowed)
@@ -143,8 +185,9 @@ impl Acls {
             let is_meant = acl.operation == operation || acl.operation == Operation::All;
             acl.kind == kind && is_of(acl, who) && is_meant
         };
+        let own = self.of_principal(&who.principal).chain(self.of_principal(EVERYBODY));
         let (allowing, denying): (Vec<&Acl>, Vec<&Acl>) =
-            self.all.values().filter(of_kind).partition(|acl| acl.allows);
+            own.map(|(_, acl)| acl).filter(of_kind).partition(|acl| acl.allows);
         let is_all = |acl: &Acl| !acl.is_prefix && acl.name == ANY;
         if denying.iter().any(|acl| is_all(acl)) {
             return false;
@@ -158,6 +201,14 @@ impl Acls {
         };
         allowing.iter().any(|acl| !is_denied(acl))
     }
+}
+
+/// The value of a key, which is inserted if it is missing.
+fn entry<'m, V: Clone + Default>(map: &'m mut Map<String, V>, key: &str) -> &'m mut V {
+    if !map.contains_key(key) {
+        map.insert_mut(key.to_owned(), V::default());
+    }
+    map.get_mut(key).expect("the key was just inserted")
 }
 
 /// Counts one less; what is left of nothing goes.
