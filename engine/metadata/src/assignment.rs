@@ -28,6 +28,22 @@ pub struct PartitionImage {
 }
 
 impl PartitionImage {
+    /// A partition of which the controller has not said anything. It has no replica and no leader.
+    #[must_use]
+    pub fn unassigned() -> Self {
+        Self {
+            leader: NOBODY,
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: -1,
+            is_recovering: false,
+            replicas: Arc::default(),
+            in_sync: Arc::default(),
+            eligible: Arc::default(),
+            last_eligible: Arc::default(),
+            directories: Arc::default(),
+        }
+    }
+
     /// In which data directory a broker has its replica, as far as the controllers know.
     #[must_use]
     pub fn directory_on(&self, broker: BrokerId) -> Option<TopicId> {

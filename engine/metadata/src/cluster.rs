@@ -5,7 +5,9 @@
 
 use crate::assignment::{BrokerImage, PartitionImage};
 use crate::effective_config::SettingValues;
+use crate::partition_list::PartitionList;
 use crate::security::SecurityMetadata;
+use crate::shared_map::SharedMap;
 use crate::transactions::Begun;
 use model::{BrokerId, LeaderEpoch, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ pub struct ClusterTopic {
     /// Its name.
     pub name: TopicName,
     /// By index; each is there before the topic is published.
-    pub partitions: BTreeMap<i32, PartitionImage>,
+    pub partitions: PartitionList,
 }
 
 /// A broker's view of the cluster, built by replaying committed metadata records in order.
@@ -35,15 +37,15 @@ pub struct Cluster {
     /// All that are registered, fenced ones, too.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// By id.
-    pub topics: BTreeMap<TopicId, ClusterTopic>,
+    pub topics: SharedMap<TopicId, ClusterTopic>,
     /// What is set on each topic, by name.
-    pub on_topics: BTreeMap<String, SettingValues>,
+    pub on_topics: SharedMap<String, SettingValues>,
     /// What is set on each group.
-    pub on_groups: BTreeMap<String, SettingValues>,
+    pub on_groups: SharedMap<String, SettingValues>,
     /// What is set on all brokers.
     pub on_cluster: SettingValues,
     /// What is set on one broker.
-    pub on_brokers: BTreeMap<String, SettingValues>,
+    pub on_brokers: SharedMap<String, SettingValues>,
     /// Levels that hold for all.
     pub features: BTreeMap<String, i16>,
     /// Who may log in, and do what.
@@ -75,7 +77,7 @@ impl Cluster {
             R::TopicRecord(record) => {
                 let name = TopicName::new(&record.name)
                     .ok_or_else(|| format!("{:?} is not a valid topic name", record.name))?;
-                let topic = ClusterTopic { name, partitions: BTreeMap::new() };
+                let topic = ClusterTopic { name, partitions: PartitionList::default() };
                 self.topics.insert(record.topic_id, topic);
             }
             R::RemoveTopicRecord(record) => {
@@ -87,12 +89,12 @@ impl Cluster {
             R::PartitionRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
                 let topic = topic.ok_or_else(|| unknown(record.topic_id))?;
-                topic.partitions.insert(record.partition_id, partition_of(&record));
+                put_partition(&mut topic.partitions, &record)?;
             }
             R::PartitionChangeRecord(record) => {
                 let topic = self.topics.get_mut(&record.topic_id);
                 let partition =
-                    topic.and_then(|topic| topic.partitions.get_mut(&record.partition_id));
+                    topic.and_then(|topic| topic.partitions.get_mut(record.partition_id));
                 change_partition(partition.ok_or_else(|| unknown(record.topic_id))?, &record);
             }
             R::ConfigRecord(record) => self.configure(record),
@@ -128,8 +130,22 @@ impl Cluster {
 
     /// Of all topics if none is named.
     fn clear_eligible(&mut self, name: &str) {
-        for topic in self.topics.values_mut().filter(|one| name.is_empty() || *one.name == *name) {
-            for one in topic.partitions.values_mut() {
+        let named = self.topics.iter().filter(|(_, one)| name.is_empty() || *one.name == *name);
+        let has_any =
+            |one: &PartitionImage| !one.eligible.is_empty() || !one.last_eligible.is_empty();
+        let mut found = Vec::new();
+        for (id, topic) in named {
+            found.extend(
+                (0..)
+                    .zip(topic.partitions.iter())
+                    .filter(|(_, one)| has_any(one))
+                    .map(|(index, _)| (*id, index)),
+            );
+        }
+        for (id, index) in found {
+            if let Some(one) =
+                self.topics.get_mut(&id).and_then(|topic| topic.partitions.get_mut(index))
+            {
                 (one.eligible, one.last_eligible) = Default::default();
             }
         }
@@ -191,10 +207,11 @@ impl Cluster {
             // Of clients' metrics.
             _ => return,
         };
-        let values = of.entry(resource_name.clone()).or_default();
-        set(values, name, value);
-        if values.is_empty() {
-            of.remove(&resource_name);
+        let mut values = of.get(&resource_name).cloned().unwrap_or_default();
+        set(&mut values, name, value);
+        match values.is_empty() {
+            true => _ = of.remove(&resource_name),
+            false => of.insert(resource_name, values),
         }
     }
 }
@@ -215,6 +232,23 @@ fn unknown(topic: TopicId) -> String {
 
 fn ids(ids: &[i32]) -> Arc<[BrokerId]> {
     ids.iter().copied().map(BrokerId).collect()
+}
+
+/// A snapshot of Apache Kafka may list the partitions of a topic in any order.
+fn put_partition(list: &mut PartitionList, record: &PartitionRecord) -> Result<(), String> {
+    const INDEX_MAX: i32 = 10_000_000;
+    let index = record.partition_id;
+    if !(0..=INDEX_MAX).contains(&index) {
+        return Err(unknown(record.topic_id));
+    }
+    while list.len() < index as usize {
+        list.push(PartitionImage::unassigned());
+    }
+    match list.get_mut(index) {
+        Some(known) => *known = partition_of(record),
+        None => list.push(partition_of(record)),
+    }
+    Ok(())
 }
 
 fn partition_of(record: &PartitionRecord) -> PartitionImage {
@@ -306,7 +340,7 @@ mod tests {
         let mut seen = Vec::new();
         for record in [topic("t"), partition(), change(shrunk), change(same_leader), change(none)] {
             cluster.apply(record).unwrap();
-            let one = cluster.topics[&TOPIC_ID].partitions.get(&0);
+            let one = cluster.topics[&TOPIC_ID].partitions.get(0);
             seen.extend(
                 one.map(|p| (p.leader.0, p.leader_epoch.0, p.partition_epoch, p.in_sync.len())),
             );

@@ -1,15 +1,15 @@
-//! What every shard knows of the cluster: topics by name and id. Replaced as a whole.
+//! The metadata that every shard reads. Successive images share what has not changed.
 
 pub use crate::assignment::{BrokerImage, NOBODY, PartitionImage};
 use crate::cluster::Cluster;
-use crate::standalone::StoredRecords;
-
 use crate::effective_config::{
     CompactionRules, EffectiveConfig, Flushing, SettingValues, TieringRules, WriteRules,
 };
+use crate::partition_list::PartitionList;
 use crate::security::SecurityMetadata;
+use crate::shared_map::SharedMap;
 use crate::throttled::ThrottledReplicas;
-use crate::topic_settings::{self, TOPIC_SETTINGS, is_internal};
+use crate::topic_settings::is_internal;
 use model::{
     BrokerId, ErrorCode, LeaderEpoch, LogSettings, PartitionIndex, Retention, Topic, TopicId,
     TopicName, TopicPartition, TopicRef,
@@ -29,7 +29,7 @@ pub struct OneNode {
 }
 
 impl OneNode {
-    fn partitions(self, count: i32) -> Box<[PartitionImage]> {
+    pub(crate) fn partitions(self, count: i32) -> PartitionList {
         let only: Arc<[BrokerId]> = Arc::new([self.id]);
         let one = PartitionImage {
             leader: self.id,
@@ -42,7 +42,7 @@ impl OneNode {
             in_sync: only,
             directories: Arc::new([]),
         };
-        vec![one; usize::try_from(count).unwrap_or(0)].into()
+        PartitionList::repeat(&one, usize::try_from(count).unwrap_or(0))
     }
 }
 
@@ -54,7 +54,7 @@ pub struct TopicImage {
     /// Its name.
     pub name: TopicName,
     /// By index.
-    pub partitions: Box<[PartitionImage]>,
+    pub partitions: PartitionList,
     /// What is set on it.
     pub settings: SettingValues,
     /// What is asked of batches.
@@ -89,12 +89,12 @@ pub struct DynamicValue {
 }
 
 impl TopicImage {
-    fn new(
+    pub(crate) fn new(
         id: TopicId,
         name: &TopicName,
         settings: &SettingValues,
         on_broker: &SettingValues,
-        partitions: Box<[PartitionImage]>,
+        partitions: PartitionList,
     ) -> Self {
         let in_force = EffectiveConfig { on_topic: settings, on_broker };
         let throttled = |name: &str| match settings.get(name) {
@@ -124,6 +124,13 @@ impl TopicImage {
         }
     }
 
+    /// The topic as the catalog stores it.
+    #[must_use]
+    pub fn stored(&self) -> Topic {
+        let (name, settings) = (self.name.clone(), self.settings.clone());
+        Topic { id: self.id, name, partitions: self.count(), settings }
+    }
+
     /// How many partitions it has.
     pub fn count(&self) -> i32 {
         self.partitions.len() as i32
@@ -131,7 +138,7 @@ impl TopicImage {
 
     /// Who has a partition, if there is such a one.
     pub fn placed(&self, index: i32) -> Option<&PartitionImage> {
-        self.partitions.get(usize::try_from(index).ok()?)
+        self.partitions.get(index)
     }
 
     /// Who has a partition, for what its producers ask.
@@ -160,11 +167,11 @@ impl TopicImage {
 #[derive(Clone, Debug, Default)]
 pub struct MetadataImage {
     /// By name.
-    pub by_name: BTreeMap<TopicName, Arc<TopicImage>>,
+    pub by_name: SharedMap<TopicName, Arc<TopicImage>>,
     /// By id.
-    pub by_id: BTreeMap<TopicId, Arc<TopicImage>>,
+    pub by_id: SharedMap<TopicId, Arc<TopicImage>>,
     /// What is set on groups, by their ids.
-    pub groups: BTreeMap<String, SettingValues>,
+    pub groups: SharedMap<String, SettingValues>,
     /// The brokers of the cluster; none: this node is alone.
     pub brokers: BTreeMap<BrokerId, Arc<BrokerImage>>,
     /// Levels of features that hold for the cluster, and since which offset of its metadata.
@@ -176,8 +183,13 @@ pub struct MetadataImage {
     /// Who may log in, and do what.
     pub secured: Arc<SecurityMetadata>,
     /// What is set on this broker, by the cluster, too.
-    on_broker: SettingValues,
+    pub(crate) on_broker: SettingValues,
+    /// In a cluster: the replayed metadata that this image shows.
+    pub(crate) source: Option<Arc<Cluster>>,
 }
+
+/// A topic before and after a change. One of the two is missing if it was created or deleted.
+pub type ChangedTopic<'a> = (Option<&'a TopicImage>, Option<&'a TopicImage>);
 
 impl MetadataImage {
     /// Whether a feature is on. Outside of a cluster all are.
@@ -241,8 +253,7 @@ impl MetadataImage {
     #[must_use]
     pub fn without(&self, topics: &BTreeSet<TopicId>) -> Self {
         let mut rest = self.clone();
-        rest.by_name.retain(|_, topic| !topics.contains(&topic.id));
-        rest.by_id.retain(|id, _| !topics.contains(id));
+        topics.iter().for_each(|id| rest.remove(*id));
         rest
     }
 
@@ -264,79 +275,50 @@ impl MetadataImage {
         Ok((topic, id))
     }
 
-    /// What these topics are; `on_broker` are the settings that were set on the broker. A topic that is as it was in the
-    /// image before is that very one: a change costs what it changes, however many partitions there are.
-    pub fn new(
-        topics: &[Topic],
-        groups: &BTreeMap<String, SettingValues>,
-        stored: &StoredRecords,
-        on_broker: &SettingValues,
-        node: OneNode,
-        before: &Self,
-    ) -> Arc<Self> {
-        let on_all_brokers = stored.on_brokers.get("").cloned().unwrap_or_default();
-        let own = stored.on_brokers.get(&node.id.to_string());
-        let (dynamic, on_broker) = broker_config(on_broker, &on_all_brokers, own);
-        let (groups, secured) = (groups.clone(), Arc::clone(&stored.security));
-        let mut image = Self { groups, dynamic, on_all_brokers, secured, ..Self::default() };
-        let has_same_defaults = before.on_broker == on_broker;
-        for Topic { id, name, partitions, settings } in topics {
-            let is_same = |known: &TopicImage| has_same_defaults && known.count() == *partitions;
-            image.put(*id, name, settings, &on_broker, before, is_same, || {
-                node.partitions(*partitions)
-            });
-        }
-        image.on_broker = on_broker;
-        Arc::new(image)
-    }
-
-    /// Builds the image of a new topic of a standalone broker.
-    #[must_use]
-    pub fn new_topic(&self, topic: &Topic, node: OneNode) -> Arc<TopicImage> {
-        let partitions = node.partitions(topic.partitions);
-        Arc::new(TopicImage::new(
-            topic.id,
-            &topic.name,
-            &topic.settings,
-            &self.on_broker,
-            partitions,
-        ))
-    }
-
-    /// Adds a topic to an image that is not shared yet.
-    pub fn insert(&mut self, topic: Arc<TopicImage>) {
+    /// Adds or replaces a topic.
+    pub(crate) fn insert(&mut self, topic: TopicImage) {
+        self.remove(topic.id);
+        let topic = Arc::new(topic);
         self.by_name.insert(topic.name.clone(), Arc::clone(&topic));
         self.by_id.insert(topic.id, topic);
     }
 
-    /// What a member of a cluster has, as long as its controllers have said nothing: nobody leads.
-    #[must_use]
-    pub fn before_controllers(
-        topics: &[Topic],
-        here: &BTreeMap<TopicId, BTreeSet<i32>>,
-        on_broker: &SettingValues,
-        me: BrokerId,
-    ) -> Arc<Self> {
-        let (mut image, before) = (Self::default(), Self::default());
-        for Topic { id, name, partitions, settings } in topics {
-            let placed = |index: i32| {
-                let is_here = here.get(id).is_none_or(|here| here.contains(&index));
-                PartitionImage {
-                    leader: NOBODY,
-                    leader_epoch: LeaderEpoch(0),
-                    partition_epoch: -1,
-                    is_recovering: false,
-                    eligible: Arc::default(),
-                    last_eligible: Arc::default(),
-                    replicas: if is_here { Arc::new([me]) } else { Arc::new([]) },
-                    in_sync: Arc::new([]),
-                    directories: Arc::new([]),
-                }
-            };
-            let all = || (0..*partitions).map(placed).collect();
-            image.put(*id, name, settings, on_broker, &before, |_| false, all);
+    /// Removes a topic. A new topic may have taken its name already.
+    pub(crate) fn remove(&mut self, id: TopicId) {
+        if let Some(topic) = self.by_id.remove(&id)
+            && self.topic(&topic.name).is_some_and(|named| named.id == id)
+        {
+            self.by_name.remove(&topic.name);
         }
-        Arc::new(image)
+    }
+
+    /// The topics that differ from those in `before`, at a cost that follows their number.
+    #[must_use]
+    pub fn changed_topics<'a>(&'a self, before: &'a Self) -> Vec<ChangedTopic<'a>> {
+        let changed = self.by_id.differences(&before.by_id, Arc::ptr_eq).into_iter();
+        changed.map(|(_, old, new)| (old.map(|old| &**old), new.map(|new| &**new))).collect()
+    }
+
+    /// The partitions that came or went, or whose replicas must reconsider their role. If `brokers`
+    /// differs too, that holds for all partitions.
+    #[must_use]
+    pub fn changed_partitions(&self, before: &Self) -> Vec<TopicPartition> {
+        let (mut all, none) = (Vec::new(), PartitionList::default());
+        let rules = |topic: &TopicImage| (topic.in_sync_min, topic.tiering.is_enabled);
+        for (old, new) in self.changed_topics(before) {
+            let Some(topic_id) = new.or(old).map(|topic| topic.id) else { continue };
+            let id = |index| TopicPartition { topic_id, partition: PartitionIndex(index) };
+            let old = old.filter(|old| new.is_none_or(|new| rules(old) == rules(new)));
+            let [old, new] = [old, new].map(|topic| topic.map_or(&none, |topic| &topic.partitions));
+            all.extend(new.differences(old).map(id));
+        }
+        all
+    }
+
+    /// A partition's replicas and leader.
+    #[must_use]
+    pub fn placed(&self, id: TopicPartition) -> Option<&PartitionImage> {
+        self.by_id.get(&id.topic_id)?.placed(id.partition.0)
     }
 
     /// The topics of the cluster, and which partitions a broker has of each.
@@ -347,159 +329,8 @@ impl MetadataImage {
             let placed = topic.partitions.iter().enumerate();
             let own = placed.filter(|(_, placed)| placed.replicas.contains(&me));
             here.insert(topic.id, own.map(|(index, _)| index as i32).collect());
-            topics.push(Topic {
-                id: topic.id,
-                name: topic.name.clone(),
-                partitions: topic.count(),
-                settings: topic.settings.clone(),
-            });
+            topics.push(topic.stored());
         }
         (topics, here)
-    }
-
-    /// What the cluster's metadata says up to an offset, as the broker `me` sees it; beside it what is set on topics and
-    /// means nothing here. As `new` it costs what has changed.
-    #[must_use]
-    pub fn of_cluster(
-        cluster: &Cluster,
-        offset: i64,
-        me: BrokerId,
-        on_broker: &SettingValues,
-        before: &Self,
-    ) -> (Arc<Self>, Vec<String>) {
-        let mut unknown = Vec::new();
-        let own = cluster.on_brokers.get(&me.to_string());
-        let (dynamic, on_broker) = broker_config(on_broker, &cluster.on_cluster, own);
-        let has_same_defaults = before.on_broker == on_broker;
-        // Other controllers keep a value as it was written.
-        let mut groups = cluster.on_groups.clone();
-        for (group, set) in &mut groups {
-            set.retain(|name, value| {
-                let read = crate::group_settings::read(name, value).map(|read| *value = read);
-                read.map_err(|why| unknown.push(format!("group {group}: {why}"))).is_ok()
-            });
-        }
-        let mut image = Self {
-            groups,
-            brokers: cluster.brokers.clone(),
-            features: (cluster.features.clone(), offset),
-            dynamic,
-            on_all_brokers: cluster.on_cluster.clone(),
-            secured: Arc::clone(&cluster.secured),
-            ..Self::default()
-        };
-        for (id, topic) in &cluster.topics {
-            let mut settings = SettingValues::new();
-            for (name, value) in cluster.on_topics.get(&*topic.name).into_iter().flatten() {
-                let (value, why) = topic_settings::nearest(name, value);
-                settings.extend(value.map(|value| (name.clone(), value)));
-                unknown.extend(why.map(|why| format!("topic {}: {why}", topic.name)));
-            }
-            let is_same = |known: &TopicImage| {
-                has_same_defaults && known.partitions.iter().eq(topic.partitions.values())
-            };
-            let partitions = || topic.partitions.values().cloned().collect();
-            image.put(*id, &topic.name, &settings, &on_broker, before, is_same, partitions);
-        }
-        image.on_broker = on_broker;
-        (Arc::new(image), unknown)
-    }
-
-    /// Puts a topic in, as it was in the image before if nothing of it has changed.
-    fn put(
-        &mut self,
-        id: TopicId,
-        name: &TopicName,
-        settings: &SettingValues,
-        on_broker: &SettingValues,
-        before: &Self,
-        is_same: impl Fn(&TopicImage) -> bool,
-        partitions: impl FnOnce() -> Box<[PartitionImage]>,
-    ) {
-        let known = before
-            .by_id
-            .get(&id)
-            .filter(|known| known.name == *name && known.settings == *settings && is_same(known));
-        let topic = match known {
-            Some(same) => Arc::clone(same),
-            None => Arc::new(TopicImage::new(id, name, settings, on_broker, partitions())),
-        };
-        self.insert(topic);
-    }
-}
-
-/// The dynamic values of one broker, and its configuration with the dynamic topic defaults applied.
-fn broker_config(
-    configured: &SettingValues,
-    on_all: &SettingValues,
-    own: Option<&SettingValues>,
-) -> (BTreeMap<String, DynamicValue>, SettingValues) {
-    let mut on_broker = configured.clone();
-    let of = |is_own| {
-        move |(name, value): (&String, &String)| {
-            (name.clone(), DynamicValue { value: value.clone(), is_own })
-        }
-    };
-    // What is set on one counts more than what is set on all.
-    let dynamic: BTreeMap<String, DynamicValue> =
-        on_all.iter().map(of(false)).chain(own.into_iter().flatten().map(of(true))).collect();
-    // Of what is set on brokers only that counts which means something for topics.
-    let checked = |(name, set): (&String, &DynamicValue)| {
-        let of_topics = TOPIC_SETTINGS.iter().find(|set| set.from_broker == Some(name))?;
-        Some((name.clone(), topic_settings::nearest(of_topics.name, &set.value).0?))
-    };
-    on_broker.extend(dynamic.iter().filter_map(checked));
-    (dynamic, on_broker)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn topic(number: u8, partitions: i32, settings: &[(&str, &str)]) -> Topic {
-        let settings = settings.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-        Topic {
-            id: TopicId([number; 16]),
-            name: TopicName::new(&format!("t-{number}")).unwrap(),
-            partitions,
-            settings: settings.collect(),
-        }
-    }
-
-    #[test]
-    fn only_topics_that_changed_are_made_anew() {
-        let node = OneNode { id: BrokerId(7), epoch: LeaderEpoch(3) };
-        let mut topics: Vec<Topic> = (0..4).map(|number| topic(number, 2, &[])).collect();
-        let new = |topics: &[Topic], before: &MetadataImage| {
-            let (groups, unset) = (BTreeMap::new(), BTreeMap::new());
-            MetadataImage::new(topics, &groups, &StoredRecords::default(), &unset, node, before)
-        };
-        let before = new(&topics, &MetadataImage::default());
-        topics[1] = topic(1, 5, &[]);
-        topics[2] = topic(2, 2, &[("retention.ms", "1")]);
-        topics[3].name = TopicName::new("renamed").unwrap();
-        let after = new(&topics, &before);
-        let is_same = |number: u8| {
-            let id = TopicId([number; 16]);
-            Arc::ptr_eq(&before.by_id[&id], &after.by_id[&id])
-        };
-        assert_eq!([0, 1, 2, 3].map(is_same), [true, false, false, false]);
-        let [_, grown, set, renamed] = [0u8, 1, 2, 3].map(|n| &after.by_id[&TopicId([n; 16])]);
-        assert_eq!((grown.count(), set.retention.age_ms), (5, Some(1)));
-        assert!(Arc::ptr_eq(renamed, &after.by_name["renamed"]) && after.by_name.len() == 4);
-        let placed = grown.placed(4).expect("it has five");
-        assert_eq!((placed.leader, placed.leader_epoch), (BrokerId(7), LeaderEpoch(3)));
-        assert_eq!((&*placed.replicas, &*placed.in_sync), (&[BrokerId(7)][..], &[BrokerId(7)][..]));
-        assert!(grown.placed(5).is_none() && grown.placed(-1).is_none());
-    }
-
-    #[test]
-    fn what_other_controllers_set_on_groups_is_checked() {
-        let (mut cluster, none) = (Cluster::default(), SettingValues::new());
-        let set = [("share.record.lock.duration.ms".to_owned(), "20000 ".to_owned())];
-        cluster.on_groups.insert("g".into(), set.into());
-        let (image, _) =
-            MetadataImage::of_cluster(&cluster, 0, BrokerId(1), &none, &MetadataImage::default());
-        assert_eq!(crate::group_settings::share_rules(image.on_group("g"), &none).lock_ms, 20_000);
     }
 }

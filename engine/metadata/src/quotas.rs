@@ -1,5 +1,6 @@
 //! The client quotas of a cluster (KIP-546), and the precedence by which one applies to a client.
 
+use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use wire::messages::{QuotaEntity, QuotaEntry, QuotaValue};
@@ -88,18 +89,19 @@ fn key_of(entity: &[QuotaEntity]) -> Entity {
 
 /// The bits of each value, by entity and key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Quotas(BTreeMap<Entity, BTreeMap<String, i64>>);
+pub struct Quotas(RedBlackTreeMapSync<Entity, BTreeMap<String, i64>>);
 
 impl Quotas {
     pub(crate) fn apply(&mut self, record: &ClientQuotaRecord) {
         let entity = key_of(&record.entity);
-        let mut values = self.0.remove(&entity).unwrap_or_default();
+        let mut values = self.0.get(&entity).cloned().unwrap_or_default();
         match record.remove {
             true => values.remove(&record.key),
             false => values.insert(record.key.clone(), record.value_bits),
         };
-        if !values.is_empty() {
-            self.0.insert(entity, values);
+        match values.is_empty() {
+            true => _ = self.0.remove_mut(&entity),
+            false => self.0.insert_mut(entity, values),
         }
     }
 

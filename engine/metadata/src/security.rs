@@ -5,6 +5,7 @@ use auth::acl::Acl;
 use auth::acls::Acls;
 use auth::scram::{Credential, Hash};
 use model::TopicId;
+use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
 use wire::metadata_records::{
     AccessControlEntryRecord, MetadataRecord, RemoveUserScramCredentialRecord,
@@ -19,7 +20,7 @@ pub struct SecurityMetadata {
     /// And how much.
     pub quotas: Quotas,
     /// By user and mechanism.
-    pub(crate) users: BTreeMap<String, BTreeMap<Hash, Credential>>,
+    pub(crate) users: RedBlackTreeMapSync<String, BTreeMap<Hash, Credential>>,
 }
 
 impl SecurityMetadata {
@@ -37,7 +38,9 @@ impl SecurityMetadata {
 
     /// Adds or replaces a SCRAM credential.
     pub fn set_credential(&mut self, hash: Hash, user: &str, credential: Credential) {
-        self.users.entry(user.to_owned()).or_default().insert(hash, credential);
+        let mut credentials = self.users.get(user).cloned().unwrap_or_default();
+        credentials.insert(hash, credential);
+        self.users.insert_mut(user.to_owned(), credentials);
     }
 
     /// Every SCRAM credential with its user.
@@ -104,7 +107,7 @@ impl SecurityMetadata {
                 if let Some(of) = self.users.get_mut(&record.name) {
                     of.remove(&hash);
                     if of.is_empty() {
-                        self.users.remove(&record.name);
+                        self.users.remove_mut(&record.name);
                     }
                 }
             }

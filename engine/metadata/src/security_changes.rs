@@ -191,7 +191,7 @@ pub fn alter_users(
         });
         altered.insert(&one.name, deleted);
     }
-    let is_full = known.users.len() >= EACH_MAX;
+    let is_full = known.users.size() >= EACH_MAX;
     for one in &asked.upsertions {
         let is_new = !known.users.contains_key(&one.name);
         let made = match is_full && is_new {

@@ -29,11 +29,22 @@ impl BusyTime {
     /// The total so far, or zero once the thread has ended.
     #[must_use]
     pub fn total(&self) -> Duration {
+        self.running() + self.waiting()
+    }
+
+    /// The time for which the thread has waited for a CPU.
+    #[must_use]
+    pub fn waiting(&self) -> Duration {
+        Duration::from_nanos(self.waiting_ns().unwrap_or(0))
+    }
+
+    /// The time for which the thread has run.
+    #[must_use]
+    pub fn running(&self) -> Duration {
         let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
         // SAFETY: `time` is a valid place for the result, and stays zero on failure.
         unsafe { libc::clock_gettime(self.cpu_clock, &raw mut time) };
-        let running = Duration::new(time.tv_sec as u64, time.tv_nsec as u32);
-        running + Duration::from_nanos(self.waiting_ns().unwrap_or(0))
+        Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
     }
 
     fn waiting_ns(&self) -> Option<u64> {

@@ -18,7 +18,7 @@ use crate::replication::log_dir_mover;
 use crate::shard::moves::Stored;
 use crate::shard::node::Node;
 use crate::shard::response::{self, Outcome};
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::share_sessions::{Change, Member};
 use crate::shard::verification::Verifications;
@@ -278,7 +278,7 @@ impl<'a> Partitions<'a> {
 
     /// What each that this broker speaks for takes on the disks.
     pub(crate) async fn sizes(self) -> Vec<Stored> {
-        let _route = self.0.routes.enter(Traffic::Call).await;
+        let _route = self.0.routes.enter(Traffic::Call, Scope::All).await;
         let mut sizes = Vec::new();
         for to in self.0.node.spoken_for(self.0.id()) {
             sizes.extend(self.0.call(to, |owner| async move { owner.sizes() }).await);

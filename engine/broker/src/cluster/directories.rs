@@ -3,12 +3,14 @@
 
 use crate::cluster::controllers;
 use crate::partitions::hosted_partition::Host;
+use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
 use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
-use runtime::{clock, timer};
-use std::collections::BTreeMap;
+use runtime::clock::{self, Nanos};
+use runtime::{Slice, timer};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,10 +44,21 @@ pub(crate) fn is_spare(image: &MetadataImage, id: TopicPartition, me: BrokerId) 
 /// Tells it whenever the metadata has it differently, for ever.
 pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
     let mut were_full = vec![false; shard.homes().len()];
+    let (mut watch, mut candidates, mut look_at) =
+        (PartitionWatch::default(), BTreeSet::new(), Nanos(0));
     loop {
-        follow_full_disks(&shard, &mut were_full).await;
+        if follow_full_disks(&shard, &mut were_full).await {
+            look_at = Nanos(0);
+        }
         let (image, moves) = (shard.image(), shard.moves.done.get());
-        let moved = moved(&shard, &image);
+        match watch.advance(&shard, &image).filter(|_| clock::now() < look_at) {
+            Some(changed) => candidates.extend(changed),
+            None => {
+                (candidates, look_at) =
+                    (shard.hosted_ids().into_iter().collect(), clock::now() + LOOK_EVERY)
+            }
+        }
+        let moved = moved(&shard, &image, &mut candidates).await;
         if !moved.is_empty()
             && let Err(why) = tell(&shard, &moved).await
         {
@@ -62,15 +75,18 @@ pub(crate) async fn tell_for_ever(shard: Rc<Shard>) {
         let is_new = || {
             let has_failed = shard.membership.has_failed.take();
             let has_moved = moves != shard.moves.done.get();
-            (has_failed || has_moved || !Arc::ptr_eq(&image, &shard.image())).then_some(())
+            let concerns_all = has_failed || has_moved;
+            (concerns_all || !Arc::ptr_eq(&image, &shard.image())).then_some(concerns_all)
         };
-        timer::before(Some(clock::now() + LOOK_EVERY), shard.membership.changed.until(is_new))
-            .await;
+        if timer::before(Some(look_at), shard.membership.changed.until(is_new)).await == Some(true)
+        {
+            look_at = Nanos(0);
+        }
     }
 }
 
 /// Notices which directories have filled up or have room again, and has every shard look at its replicas there.
-async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) {
+async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) -> bool {
     let mut has_changed = false;
     for (home, was_full) in shard.homes().iter().zip(were_full) {
         let path = home.path().display();
@@ -93,6 +109,7 @@ async fn follow_full_disks(shard: &Rc<Shard>, were_full: &mut [bool]) {
     for to in (0..shard.mailbox.shards()).filter(|to| has_changed && *to != shard.id()) {
         shard.call(to, |other| async move { other.on_disk_full() }).await;
     }
+    has_changed
 }
 
 /// Whether a replica on a full disk is reported as lost, which keeps it from being elected. A leader hands over if the
@@ -109,8 +126,14 @@ fn avoids_leading(topic: &TopicImage, placed: &PartitionImage, me: BrokerId) -> 
 /// Replicas that are in another directory than the controllers know, with theirs. Of a partition that nobody leads nothing
 /// is told: a disk that was replaced has none of its records, and would be taken for one that may lead. Only one that was
 /// told as lost is told as back, if it has records or nobody counts on them.
-fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)> {
+/// The other replicas are removed from `candidates`.
+async fn moved(
+    shard: &Shard,
+    image: &MetadataImage,
+    candidates: &mut BTreeSet<TopicPartition>,
+) -> Vec<(TopicPartition, TopicId)> {
     if !are_known(image) {
+        candidates.clear();
         return Vec::new();
     }
     let me = shard.node.id();
@@ -143,7 +166,15 @@ fn moved(shard: &Shard, image: &MetadataImage) -> Vec<(TopicPartition, TopicId)>
         let is_told = told == Some(directory);
         (!is_told && (placed.leader != NOBODY || is_back)).then_some((hosted.id, directory))
     };
-    shard.all_hosted().iter().filter_map(is_at).take(AT_A_TIME).collect()
+    let (mut moved, mut slice) = (Vec::new(), Slice::begin());
+    while moved.len() < AT_A_TIME
+        && let Some(id) = candidates.pop_first()
+    {
+        moved.extend(shard.replica(id).as_ref().and_then(is_at));
+        slice.rest().await;
+    }
+    candidates.extend(moved.iter().map(|(id, _)| *id));
+    moved
 }
 
 async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), String> {

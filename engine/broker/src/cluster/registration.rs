@@ -125,7 +125,9 @@ pub(crate) async fn see_durability(
     image: &MetadataImage,
 ) -> Result<(), String> {
     let syncs = |level| matches!(level, Durability::Acks | Durability::Disk);
-    let all_sync = image.by_id.values().all(|topic| syncs(topic.flushing.durability));
+    let before = shard.image();
+    let mut changed = image.changed_topics(&before).into_iter().filter_map(|(_, new)| new);
+    let all_sync = changed.all(|topic| syncs(topic.flushing.durability));
     if all_sync || member.answers_unsynced.replace(true) {
         return Ok(());
     }

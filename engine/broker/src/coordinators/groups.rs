@@ -2,7 +2,7 @@
 
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::coordinators::stranded_offsets;
-use crate::shard::shard::Shard;
+use crate::shard::shard::{ChangedTopics, Shard};
 use config::logging::{Level, event, line, put_field};
 use coordinator::{
     Answer, Effects, GroupCoordinator, Now, RebalanceEvent, Ticket, Topics, read_record,
@@ -82,15 +82,17 @@ impl Machine for GroupCoordinator {
 
     /// Topics may have gone while this was not there to see it.
     fn on_reloaded(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
-        <Self as Machine>::on_topics(log, shard);
+        if log.is_loaded() {
+            let _ = log.step(shard, |here, coordinator, _| coordinator.on_topics(&here.topics()));
+        }
         stranded_offsets::recover_if_any(log, shard);
     }
 
     /// Groups that want what came or grew assign anew; offsets of topics that are gone are forgotten.
-    fn on_topics(log: &Rc<GroupLog>, shard: &Rc<Shard>) {
+    fn on_topics(log: &Rc<GroupLog>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>) {
         if log.is_loaded() {
             let _ = log.step(shard, |here, coordinator, _| {
-                coordinator.on_topics(&here.topics());
+                coordinator.on_changed_topics(&changed.names, &here.topics());
             });
         }
     }

@@ -1,7 +1,7 @@
 //! The share coordinator on its shard: the states of `__share_group_state`.
 
 use crate::coordinators::state_log::{Here, Machine, Records, StateLog, Written};
-use crate::shard::shard::Shard;
+use crate::shard::shard::{ChangedTopics, Shard};
 use coordinator::{Now, ShareStateRecord, ShareStates, read_share_state_record};
 use metadata::topic_settings::SHARE_STATES_TOPIC;
 use model::{LeaderEpoch, Marker, ProducerId};
@@ -63,12 +63,16 @@ impl Machine for ShareStates {
 
     /// Topics may have gone while this was not there to see it.
     fn on_reloaded(log: &Rc<ShareStateLog>, shard: &Rc<Shard>) {
-        <Self as Machine>::on_topics(log, shard);
+        <Self as Machine>::on_topics(
+            log,
+            shard,
+            &ChangedTopics { names: Vec::new(), has_deleted: true },
+        );
     }
 
     /// Forgets states of topics that are gone.
-    fn on_topics(log: &Rc<ShareStateLog>, shard: &Rc<Shard>) {
-        if log.is_loaded() {
+    fn on_topics(log: &Rc<ShareStateLog>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>) {
+        if log.is_loaded() && changed.has_deleted {
             let _ = log.step(shard, |here, states, _| states.on_topics(&here.topics()));
         }
     }

@@ -9,7 +9,7 @@ use crate::metadata::topics;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::{Host, HostedPartition, Writer};
 use crate::partitions::log_walk::walk;
-use crate::shard::shard::{CoordinatorState, Shard};
+use crate::shard::shard::{ChangedTopics, CoordinatorState, Shard};
 use config::logging::{error, event, info, warning, warning_of};
 use coordinator::{LogRecord, Now, legacy_partition_of_name, partition_of_name};
 use metadata::changes::NewTopic;
@@ -81,7 +81,7 @@ pub(crate) trait Machine: Sized + 'static {
     /// The state is read anew from the log.
     fn on_reloaded(log: &Rc<StateLog<Self>>, shard: &Rc<Shard>);
     /// Topics came, went or grew.
-    fn on_topics(_: &Rc<StateLog<Self>>, _: &Rc<Shard>) {}
+    fn on_topics(_: &Rc<StateLog<Self>>, _: &Rc<Shard>, _: &ChangedTopics<'_>) {}
     /// The state was thrown away.
     fn on_unloaded(log: &StateLog<Self>);
 }
@@ -276,8 +276,8 @@ pub(crate) async fn step_at_all<M: Machine, T: Send + 'static>(
 }
 
 impl<M: Machine> CoordinatorState for StateLog<M> {
-    fn on_topics(self: Rc<Self>, shard: &Rc<Shard>) {
-        M::on_topics(&self, shard);
+    fn on_topics(self: Rc<Self>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>) {
+        M::on_topics(&self, shard, changed);
     }
 
     fn on_lost(self: Rc<Self>, shard: &Rc<Shard>) {

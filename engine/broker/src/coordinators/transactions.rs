@@ -5,7 +5,7 @@ use crate::cluster::peers;
 use crate::coordinators::groups::GroupLog;
 use crate::coordinators::state_log::{self, Here, Machine, Records, StateLog, Written};
 use crate::partitions::hosted_partition::Writer;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::verification::Verifications;
 use config::logging::{event, warning};
@@ -261,7 +261,7 @@ pub(crate) async fn mark(
     partitions: Vec<TopicPartition>,
     writer: Writer,
 ) -> Vec<Result<(), ErrorCode>> {
-    let _route = shard.routes.enter(Traffic::Call).await;
+    let _route = shard.routes.enter(Traffic::Call, Scope::Partitions(partitions.clone())).await;
     let owners = shard.mailbox.shards();
     let theirs = |owner| -> Vec<TopicPartition> {
         partitions.iter().copied().filter(|id| shard.owner_of(*id) == owner).collect()

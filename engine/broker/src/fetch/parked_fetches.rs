@@ -6,12 +6,10 @@
 
 use crate::fetch::pending_requests::Token;
 use crate::network::request::Request;
-use metadata::image::MetadataImage;
 use runtime::clock::Nanos;
 use runtime::notify::Notify;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::sync::Arc;
 use wire::primitives::Reader;
 
 /// A longer request is not kept: its client's shard asks again.
@@ -19,12 +17,12 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 /// Nor is one beyond so many bytes of a shard's.
 const ALL_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// A waiting fetch, with the parameters needed to repeat its read.
-pub(crate) struct ParkedFetch {
+/// A waiting fetch, with the parameters needed to repeat its read. `I` is its view of the metadata.
+pub(crate) struct ParkedFetch<I> {
     pub(crate) token: Token,
     pub(crate) version: i16,
     pub(crate) bytes_max: usize,
-    pub(crate) image: Arc<MetadataImage>,
+    pub(crate) image: I,
     /// A copy: the request's own memory is its connection's, which may be gone before anything moves.
     body: Vec<u8>,
     state: ParkedState,
@@ -40,7 +38,7 @@ pub(crate) enum ParkedState {
     Gone,
 }
 
-impl ParkedFetch {
+impl<I> ParkedFetch<I> {
     pub(crate) fn body(&self) -> Reader<'_> {
         Reader::new(&self.body)
     }
@@ -48,22 +46,30 @@ impl ParkedFetch {
 
 /// A shard's parked fetches, at most one per request slot of each other shard. An entry stays until
 /// its slot is reused, even if the request has completed, so that its memory is reused too.
-#[derive(Default)]
-pub(crate) struct ParkedFetches {
+pub(crate) struct ParkedFetches<I> {
     /// By the client's shard, and there by request slot.
-    fetches: RefCell<Vec<Vec<Option<ParkedFetch>>>>,
+    fetches: RefCell<Vec<Vec<Option<ParkedFetch<I>>>>>,
     /// What the bodies take.
     bytes: Cell<usize>,
     due: RefCell<VecDeque<(Token, Nanos)>>,
     changed: Notify,
 }
 
-impl ParkedFetches {
+impl<I> ParkedFetches<I> {
+    pub(crate) fn new() -> Self {
+        Self {
+            fetches: RefCell::default(),
+            bytes: Cell::new(0),
+            due: RefCell::default(),
+            changed: Notify::default(),
+        }
+    }
+
     /// Keeps a request for when one of its partitions moves.
     pub(crate) fn park(
         &self,
         request: &Request,
-        image: Arc<MetadataImage>,
+        image: I,
         token: Token,
         bytes_max: usize,
         state: ParkedState,
@@ -135,7 +141,7 @@ impl ParkedFetches {
     pub(crate) fn with<T>(
         &self,
         token: Token,
-        look: impl FnOnce(&mut ParkedFetch) -> T,
+        look: impl FnOnce(&mut ParkedFetch<I>) -> T,
     ) -> Option<T> {
         let mut fetches = self.fetches.borrow_mut();
         let parked = in_slot(&mut fetches, token)?;
@@ -150,6 +156,9 @@ impl ParkedFetches {
 }
 
 /// The last fetch that was kept of this token's slot.
-fn in_slot(fetches: &mut [Vec<Option<ParkedFetch>>], token: Token) -> Option<&mut ParkedFetch> {
+fn in_slot<I>(
+    fetches: &mut [Vec<Option<ParkedFetch<I>>>],
+    token: Token,
+) -> Option<&mut ParkedFetch<I>> {
     fetches.get_mut(usize::from(token.shard))?.get_mut(token.slot_number() as usize)?.as_mut()
 }

@@ -13,7 +13,7 @@ use runtime::clock::Nanos;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use wire::fetch::{
     BY_ID, FetchPartition, FetchRequest, FetchResult, next_session_epoch, put_full_request,
@@ -25,6 +25,12 @@ const ROLL_CALL: i32 = 0;
 const ROLL_CALLS_A_LAG: u64 = 4;
 /// A roll call is answered at once, so they must not follow each other without a pause.
 const ROLL_CALLS_APART_MS: u64 = 50;
+
+/// A roll call is due once the metadata of one in this many partitions has changed.
+const CHANGED_SHARE: usize = 8;
+/// A session of this size is too costly for its follower to start again for a new partition.
+const LARGE: usize = 64;
+const HURRIED_MS_MIN: u64 = 5;
 
 /// Whether partitions that this request finds idle are to tell its session of news.
 pub(crate) fn is_roll_call(fetch: &FetchRequest<'_>) -> bool {
@@ -59,8 +65,10 @@ struct Session {
     /// An answer has room for some only: the next begins behind this one (`Served`).
     last: Option<TopicPartition>,
     roll_call_at: Nanos,
-    /// The metadata at the last roll call.
-    image: Weak<MetadataImage>,
+    /// The number of partitions that were added or whose metadata has changed since the last roll call.
+    changed: usize,
+    /// The metadata at the last request.
+    image: Option<Arc<MetadataImage>>,
 }
 
 fn id_of(topic: TopicRef<'_>, partition: i32) -> TopicPartition {
@@ -69,6 +77,22 @@ fn id_of(topic: TopicRef<'_>, partition: i32) -> TopicPartition {
 }
 
 impl Session {
+    /// Makes the partitions busy whose leader may have forgotten the follower because of new metadata.
+    /// Returns whether a roll call is due, because all are concerned or too many would stay busy.
+    fn follow(&mut self, image: &Arc<MetadataImage>) -> bool {
+        if !self.image.as_ref().is_some_and(|known| Arc::ptr_eq(known, image)) {
+            let before = self.image.replace(Arc::clone(image));
+            let Some(before) = before.filter(|before| before.brokers == image.brokers) else {
+                return true;
+            };
+            for id in image.changed_partitions(&before) {
+                self.changed +=
+                    usize::from(self.partitions.contains_key(&id) && self.busy.insert(id));
+            }
+        }
+        self.changed * CHANGED_SHARE > self.partitions.len()
+    }
+
     fn change(&mut self, fetch: &FetchRequest<'_>) {
         self.epoch = next_session_epoch(fetch.session_epoch);
         for asked in fetch.partitions() {
@@ -78,7 +102,8 @@ impl Session {
                     && known.asked.fetch_offset <= asked.fetch_offset
             };
             let told = self.partitions.get(&id).filter(goes_on).and_then(|known| known.told);
-            self.partitions.insert(id, Copied { asked: asked.of(TopicRef::Id(id.topic_id)), told });
+            let copied = Copied { asked: asked.of(TopicRef::Id(id.topic_id)), told };
+            self.changed += usize::from(self.partitions.insert(id, copied).is_none());
             self.busy.insert(id);
         }
         fetch.forgotten(|topic, partition| {
@@ -92,6 +117,8 @@ impl Session {
 /// The sessions of the followers that are connected to a shard.
 pub(crate) struct ReplicaSessions {
     roll_call_every: Duration,
+    /// When this broker last became the leader of a partition.
+    new_leaderships_at: Cell<Option<Nanos>>,
     last_id: Cell<i32>,
     /// By the follower's end of the connection.
     ids: RefCell<BTreeMap<SocketAddr, i32>>,
@@ -103,6 +130,7 @@ impl ReplicaSessions {
         let every_ms = (lag_ms_max / ROLL_CALLS_A_LAG).clamp(ROLL_CALLS_APART_MS, 60_000);
         Self {
             roll_call_every: Duration::from_millis(every_ms),
+            new_leaderships_at: Cell::new(None),
             last_id: Cell::new(0),
             ids: RefCell::default(),
             sessions: RefCell::default(),
@@ -176,11 +204,18 @@ impl ReplicaSessions {
         (fetch.session_id, fetch.session_epoch) = (id, session.epoch);
         (session.has_news, session.waiting) = (false, None);
         session.read.clear();
-        // With new metadata a leader may know nothing of its followers any more.
-        let is_changed = session.image.as_ptr() != Arc::as_ptr(image);
+        let is_changed = session.follow(image);
+        if let Some(at) =
+            self.new_leaderships_at.get().filter(|_| session.partitions.len() >= LARGE)
+        {
+            // The follower learns of them soon, and can add them only with its next request.
+            let wait_ms =
+                if now < at { 0 } else { (now.since(at) / 1_000_000).max(HURRIED_MS_MIN) };
+            fetch.max_wait_ms = fetch.max_wait_ms.min(wait_ms.try_into().unwrap_or(i32::MAX));
+        }
         if is_changed || now >= session.roll_call_at {
             (fetch.session_epoch, fetch.max_wait_ms) = (ROLL_CALL, 0);
-            session.image = Arc::downgrade(image);
+            session.changed = 0;
             session.roll_call_at = now + self.roll_call_every;
             session.read.extend(session.partitions.keys());
             // Now, not with the answer: news may come before that.
@@ -203,6 +238,18 @@ impl ReplicaSessions {
         }
         session.has_news = true;
         session.waiting.take()
+    }
+
+    /// Returns the waiting requests that must be answered, so that their followers can add partitions.
+    pub(crate) fn on_new_leaderships(&self, now: Nanos) -> Vec<Token> {
+        self.new_leaderships_at.set(Some(now));
+        let mut sessions = self.sessions.borrow_mut();
+        let large = sessions.values_mut().filter(|session| session.partitions.len() >= LARGE);
+        let wake = |session: &mut Session| {
+            session.has_news = true;
+            session.waiting.take()
+        };
+        large.filter_map(wake).collect()
     }
 
     /// Whether the session's request may wait: else it lacks a partition with news, and is to be written out again.
@@ -346,6 +393,19 @@ mod tests {
         assert_eq!(follower.hears(&[5; 3]), [false; 3]);
         assert_eq!(follower.asks(&[], &[]), Ok(vec![]));
         follower.image = Arc::default();
+        assert_eq!(follower.asks(&[], &[]), Ok(vec![]), "no partition has changed");
+        let topic = model::Topic {
+            id: TopicId([7; 16]),
+            name: model::TopicName::new("t").unwrap(),
+            partitions: 1,
+            settings: BTreeMap::new(),
+        };
+        follower.image = MetadataImage::before_controllers(
+            &[topic],
+            &BTreeMap::new(),
+            &BTreeMap::new(),
+            model::BrokerId(1),
+        );
         assert_eq!(follower.asks(&[], &[]), Ok(vec![0, 1, 2]));
     }
 

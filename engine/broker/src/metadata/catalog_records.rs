@@ -1,9 +1,10 @@
 //! Converts between a standalone broker's catalog and the metadata records of the controller.
 
 use metadata::alterations::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use metadata::changes::Refusal;
-use metadata::standalone::{StoredRecords, apply_config, config_records};
-use model::{ErrorCode, Topic, TopicId, TopicName};
+use metadata::image::MetadataImage;
+use metadata::image_updates::Edits;
+use metadata::standalone::{apply_config, config_records};
+use model::{Topic, TopicId, TopicName};
 use std::collections::BTreeMap;
 use storage::directory::catalog::Catalog;
 use wire::metadata_records::{MetadataRecord as R, PartitionRecord, TopicRecord, UNASSIGNED};
@@ -47,68 +48,62 @@ pub(super) fn is_of_topic_or_group(record: &R) -> bool {
     }
 }
 
-/// The topics that the records create, if they change nothing else.
-pub(super) fn only_new_topics(records: &[R]) -> Option<Vec<Topic>> {
-    let is_of_topic = |record: &R| match record {
-        R::ConfigRecord(config) => config.resource_type == RESOURCE_TOPIC,
-        _ => matches!(record, R::TopicRecord(_) | R::PartitionRecord(_)),
-    };
-    let mut created = Catalog::default();
-    records.iter().all(is_of_topic).then(|| apply_to_sections(&mut created, records))??;
-    Some(created.topics)
-}
-
-/// Applies the controller's records. Those about leaders and feature levels change nothing, because
-/// a standalone broker leads every partition and has fixed levels.
-pub(super) fn apply(catalog: &mut Catalog, records: &[R]) -> Result<(), Refusal> {
-    let invalid = |why| (ErrorCode::UnknownServerError, why);
-    apply_to_sections(catalog, records)
-        .ok_or_else(|| invalid("the catalog lacks a changed topic".to_owned()))?;
-    let mut others = records.iter().filter(|record| !is_of_topic_or_group(record)).peekable();
-    if others.peek().is_some() {
-        let mut stored = StoredRecords::decode(&catalog.secured).map_err(invalid)?;
-        others.try_for_each(|record| stored.apply(record)).map_err(invalid)?;
-        catalog.secured = stored.encode().into();
+/// What the controller's records change of the topics and groups in an image. Returns `None` if one
+/// refers to an unknown topic. Records about leaders change nothing, because a standalone broker leads
+/// every partition.
+pub(super) fn edits(image: &MetadataImage, records: &[R]) -> Option<Edits> {
+    fn topic<'e>(
+        edits: &'e mut Edits,
+        image: &MetadataImage,
+        id: TopicId,
+    ) -> &'e mut Option<Topic> {
+        edits.topics.entry(id).or_insert_with(|| image.by_id.get(&id).map(|known| known.stored()))
     }
-    Ok(())
-}
-
-/// Returns `None` if a record refers to a topic that the catalog does not have.
-fn apply_to_sections(catalog: &mut Catalog, records: &[R]) -> Option<()> {
-    let Catalog { topics, groups, .. } = catalog;
-    let mut by_id: BTreeMap<TopicId, usize> = topics.iter().map(|one| one.id).zip(0..).collect();
-    let mut by_name: BTreeMap<TopicName, usize> =
-        topics.iter().map(|one| one.name.clone()).zip(0..).collect();
+    let (mut edits, mut created) = (Edits::default(), BTreeMap::new());
     for record in records {
         match record {
             R::TopicRecord(TopicRecord { name, topic_id }) => {
-                let name = TopicName::new(name)?;
-                by_id.insert(*topic_id, topics.len());
-                by_name.insert(name.clone(), topics.len());
-                topics.push(Topic {
-                    id: *topic_id,
-                    name,
-                    partitions: 0,
-                    settings: BTreeMap::new(),
-                });
+                created.insert(name, *topic_id);
+                let (name, settings) = (TopicName::new(name)?, BTreeMap::new());
+                edits.topics.insert(
+                    *topic_id,
+                    Some(Topic { id: *topic_id, name, partitions: 0, settings }),
+                );
             }
             R::PartitionRecord(partition) => {
-                let count = &mut topics[*by_id.get(&partition.topic_id)?].partitions;
+                let count = &mut topic(&mut edits, image, partition.topic_id).as_mut()?.partitions;
                 *count = (*count).max(partition.partition_id + 1);
             }
             R::RemoveTopicRecord(removed) => {
-                by_id.remove(&removed.topic_id)?;
+                _ = topic(&mut edits, image, removed.topic_id).take()?
             }
             R::ConfigRecord(config) if config.resource_type == RESOURCE_TOPIC => {
-                apply_config(&mut topics[*by_name.get(&*config.resource_name)?].settings, config);
+                let name = &config.resource_name;
+                let id = created.get(name).copied().or_else(|| Some(image.topic(name)?.id))?;
+                apply_config(&mut topic(&mut edits, image, id).as_mut()?.settings, config);
             }
             R::ConfigRecord(config) if config.resource_type == RESOURCE_GROUP => {
-                apply_config(groups.entry(config.resource_name.clone()).or_default(), config);
+                let known = || image.on_group(&config.resource_name).clone();
+                apply_config(
+                    edits.groups.entry(config.resource_name.clone()).or_insert_with(known),
+                    config,
+                );
             }
             _ => {}
         }
     }
-    topics.retain(|topic| by_id.contains_key(&topic.id));
-    groups.retain(|_, settings| !settings.is_empty());
-    Some(())
+    Some(edits)
+}
+
+/// Whether a record belongs in the catalog's section for ACLs, users, quotas and broker settings.
+pub(super) fn is_stored_as_record(record: &R) -> bool {
+    match record {
+        R::ConfigRecord(config) => config.resource_type == RESOURCE_BROKER,
+        R::AccessControlEntryRecord(_)
+        | R::RemoveAccessControlEntryRecord(_)
+        | R::ClientQuotaRecord(_)
+        | R::UserScramCredentialRecord(_)
+        | R::RemoveUserScramCredentialRecord(_) => true,
+        _ => false,
+    }
 }

@@ -2,51 +2,40 @@
 //!
 //! These functions run on shard 0, and the caller holds the catalog's turn.
 
+use crate::metadata::{catalog_delta, catalog_records};
 use crate::shard::shard::Shard;
 use config::logging::error;
 use metadata::changes::Refusal;
 use metadata::image::MetadataImage;
-use model::{ErrorCode, Topic, TopicPartition};
+use model::ErrorCode;
 use runtime::{Slice, clock};
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::StorageError;
 use storage::directory::catalog::Catalog;
 use storage::directory::topic_changes::{NotChanged, TopicChange};
+use wire::metadata_records::MetadataRecord;
 
 /// Clients retry many times a second, so a storage failure is logged only once in this time.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Applies any change. Its cost grows with the number of topics.
+/// Applies any change of the topics. Its cost grows with their number.
 pub(super) async fn rewrite(
     shard: &Rc<Shard>,
     change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     let (catalogue, image) = (shard.catalogue(), OnceCell::new());
     catalogue.controller.set(None);
-    catalogue.previous_image.set(None);
+    let stored = catalogue.decoded();
     let on_shard = async |to, step, change: &Arc<TopicChange>| {
-        let image = Arc::clone(image.get_or_init(|| {
+        let image = image.get_or_init(|| {
             let (set, node) = (&shard.node.config.set, shard.node.alone());
-            let Catalog { topics, groups, secured, .. } = &change.catalog;
-            MetadataImage::new(
-                topics,
-                groups,
-                &catalogue.decoded(secured),
-                set,
-                node,
-                &shard.image(),
-            )
-        }));
-        let change = Arc::clone(change);
-        shard
-            .call(to, move |shard| async move {
-                shard.change_topics(step, &change.new, image, false).await
-            })
-            .await
+            let Catalog { topics, groups, .. } = &change.catalog;
+            MetadataImage::new(topics, groups, &stored, set, node, &shard.image())
+        });
+        catalog_delta::on_shard(shard, (to, step), &change.partitions, image).await
     };
     match catalogue.store.change(change, shard.homes(), shard.mailbox.shards(), on_shard).await {
         Ok(Ok(())) => Ok(()),
@@ -55,35 +44,27 @@ pub(super) async fn rewrite(
     }
 }
 
-/// Adds topics, without work for each existing topic.
-pub(super) async fn append(shard: &Rc<Shard>, topics: &[Topic]) -> Result<(), Refusal> {
-    let (catalogue, current) = (shard.catalogue(), shard.image());
-    let (mut added, mut slice) = (Vec::new(), Slice::begin());
-    for topic in topics {
-        added.push(current.new_topic(topic, shard.node.alone()));
+/// Applies the controller's records, without work for anything that they do not change.
+pub(super) async fn apply(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refusal> {
+    let invalid = |why| (ErrorCode::UnknownServerError, why);
+    let (catalogue, before, mut slice) = (shard.catalogue(), shard.image(), Slice::begin());
+    let edits = catalog_records::edits(&before, records)
+        .ok_or_else(|| invalid("the catalog lacks a changed topic".to_owned()))?;
+    let (mut stored, mut encoded) = (catalogue.decoded(), Vec::new());
+    for record in records.iter().filter(|record| catalog_records::is_stored_as_record(record)) {
+        stored.apply(record).map_err(invalid)?;
+        encoded.push(record.encode());
         slice.rest().await;
     }
-    let previous = catalogue.previous_image.take();
-    let (mut image, missing) = previous.unwrap_or_else(|| (Arc::clone(&current), Vec::new()));
-    for topic in missing.into_iter().chain(added.clone()) {
-        // This copies the image only if a request still holds it.
-        Arc::make_mut(&mut image).insert(topic);
+    let own = (shard.node.alone(), &shard.node.config.set);
+    let image = before.edited(edits, &stored, own, &mut async || slice.rest().await).await;
+    let (mut change, partitions) = catalog_delta::between(shard, &before, &image).await;
+    change.records = encoded;
+    let applied = catalog_delta::apply(shard, (change, partitions), &image).await;
+    if applied.is_ok() {
+        catalogue.records.replace(Some(stored));
     }
-    let new: Arc<BTreeSet<TopicPartition>> = Arc::new(topics.iter().flat_map(Topic::ids).collect());
-    let on_shard = async |to, step| {
-        let (image, new) = (Arc::clone(&image), Arc::clone(&new));
-        shard
-            .call(
-                to,
-                move |shard| async move { shard.change_topics(step, &new, image, true).await },
-            )
-            .await
-    };
-    let result =
-        catalogue.store.append(topics, shard.homes(), shard.mailbox.shards(), on_shard).await;
-    result.flatten().map_err(|error| storage_error(shard, &error))?;
-    catalogue.previous_image.set(Some((current, added)));
-    Ok(())
+    applied.flatten().map_err(|error| storage_error(shard, &error))
 }
 
 fn storage_error(shard: &Shard, error: &StorageError) -> Refusal {

@@ -4,7 +4,7 @@ use crate::cluster::controllers;
 use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
 use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
-use crate::metadata::broker_settings;
+use crate::metadata::{broker_settings, catalog_delta};
 use crate::remote_storage::topic_deletion;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
@@ -14,7 +14,7 @@ use metadata::image::MetadataImage;
 use metadata::log::MetadataLog;
 use model::{ErrorCode, TopicId};
 use runtime::clock::{self, Nanos};
-use runtime::{spawn, timer};
+use runtime::{Slice, spawn, timer};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use storage::directory::catalog::Catalog;
-use storage::directory::topic_changes::{NotChanged, TopicChange};
+use storage::directory::topic_changes::{NotChanged, PartitionChanges, TopicChange};
 use wire::messages::{LogFetchResponse, LogFetchedPartition, SnapshotId};
 
 const WAIT_MS: i32 = 500;
@@ -55,6 +55,8 @@ struct MetadataListener {
     told: BTreeSet<String>,
     /// Not everything that the metadata says could be done.
     again_at: Option<Nanos>,
+    /// The image that the catalog and the local replicas match, if there is one.
+    placed: Option<Arc<MetadataImage>>,
     due: Rc<Due>,
 }
 
@@ -69,6 +71,7 @@ pub(crate) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
         leader_epoch: 0,
         told: BTreeSet::new(),
         again_at: None,
+        placed: None,
         due,
     };
     let mut told_at = Nanos(0);
@@ -220,7 +223,9 @@ impl MetadataListener {
         node.check_enforces(&cluster.secured).map_err(Failure::Stays)?;
         let (set, before) = (&node.config.set, self.shard.image());
         let last = self.log.applied() - 1;
-        let (image, unknown) = MetadataImage::of_cluster(cluster, last, node.id(), set, &before);
+        let mut slice = Slice::begin();
+        let rest = &mut async || slice.rest().await;
+        let (image, unknown) = before.following(cluster, last, (node.id(), set), rest).await;
         for text in unknown.into_iter().chain(broker_settings::unapplied(&image)) {
             if self.told.insert(text.clone()) {
                 warning!(
@@ -244,7 +249,8 @@ impl MetadataListener {
             }
         }
         see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
-        let done = place(&self.shard, &image).await;
+        let done = place(&self.shard, self.placed.take(), &image).await;
+        self.placed = done.is_ok().then(|| Arc::clone(&image));
         apply_roles(&self.shard, &image).await;
         self.shard.node.cluster.on_image(&before, &image, self.shard.node.id());
         self.shard.node.throttles.see(&image);
@@ -268,39 +274,45 @@ async fn apply_roles(shard: &Rc<Shard>, image: &Arc<MetadataImage>) {
     turn.come().await;
     for to in 0..shard.mailbox.shards() {
         let image = Arc::clone(image);
-        shard.call(to, move |shard| async move { shard.obey(image) }).await;
+        shard.call(to, move |shard| async move { shard.apply_roles(image).await }).await;
     }
 }
 
-/// Makes partitions that this broker is to have, and removes those that it is not to have any more.
-async fn place(shard: &Rc<Shard>, image: &Arc<MetadataImage>) -> Result<(), String> {
+/// Creates the replicas that this broker gains, and removes those that it loses. `placed` is the image
+/// that the catalog matches. Without one, the whole catalog is compared.
+async fn place(
+    shard: &Rc<Shard>,
+    placed: Option<Arc<MetadataImage>>,
+    image: &Arc<MetadataImage>,
+) -> Result<(), String> {
     let catalogue = shard.catalogue();
     let turn = catalogue.turns.take(());
     turn.come().await;
-    let (me, some_went) = (shard.node.id(), Cell::new(false));
-    let change = |catalog: &mut Catalog| {
-        let before = std::mem::take(&mut catalog.here);
-        (catalog.topics, catalog.here) = image.placed_on(me);
-        let is_less = |(id, here): (&TopicId, &BTreeSet<i32>)| {
-            image.by_id.contains_key(id)
-                && catalog.here.get(id).is_none_or(|now| !now.is_superset(here))
-        };
-        some_went.set(before.iter().any(is_less));
-        Ok::<(), String>(())
+    let some_left = Cell::new(false);
+    let note_gone = |partitions: &PartitionChanges| {
+        some_left.set(partitions.gone.iter().any(|id| image.by_id.contains_key(&id.topic_id)));
     };
-    let on_shard = async |to, step, change: &Arc<TopicChange>| {
-        let (change, image) = (Arc::clone(change), Arc::clone(image));
-        let body = move |shard: Rc<Shard>| async move {
-            shard.change_topics(step, &change.new, image, false).await
+    if let Some(placed) = placed {
+        let (change, partitions) = catalog_delta::between(shard, &placed, image).await;
+        note_gone(&partitions);
+        let applied = catalog_delta::apply(shard, (change, partitions), image).await;
+        applied.flatten().map_err(|error| error.to_string())?;
+    } else {
+        let change = |catalog: &mut Catalog| {
+            (catalog.topics, catalog.here) = image.placed_on(shard.node.id());
+            Ok::<(), String>(())
         };
-        shard.call(to, body).await
-    };
-    let shards = shard.mailbox.shards();
-    match catalogue.store.change(change, shard.homes(), shards, on_shard).await {
-        Ok(done) => done.map_err(|error| error.to_string())?,
-        Err(NotChanged::Refused(why)) => return Err(why),
-        Err(NotChanged::Disk(error)) => return Err(error.to_string()),
+        let on_shard = async |to, step, change: &Arc<TopicChange>| {
+            note_gone(&change.partitions);
+            catalog_delta::on_shard(shard, (to, step), &change.partitions, image).await
+        };
+        match catalogue.store.change(change, shard.homes(), shard.mailbox.shards(), on_shard).await
+        {
+            Ok(done) => done.map_err(|error| error.to_string())?,
+            Err(NotChanged::Refused(why)) => return Err(why),
+            Err(NotChanged::Disk(error)) => return Err(error.to_string()),
+        }
     }
     // They may come back, with other records.
-    if some_went.get() { checkpoint::note(shard).await } else { Ok(()) }
+    if some_left.get() { checkpoint::note(shard).await } else { Ok(()) }
 }

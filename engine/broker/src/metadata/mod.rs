@@ -6,6 +6,7 @@ pub(crate) mod metadata_listener;
 pub(crate) mod initial_users;
 pub(crate) mod named;
 
+mod catalog_delta;
 pub(crate) mod catalog_records;
 mod catalog_writer;
 pub(crate) mod standalone_controller;

@@ -120,12 +120,5 @@ async fn store(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Result<(), Refu
         _ => None,
     });
     topic_deletion::note(shard, deleted.collect()).await;
-    match catalog_records::only_new_topics(records) {
-        Some(topics) if shard.catalogue().store.can_append() => {
-            catalog_writer::append(shard, &topics).await
-        }
-        _ => {
-            catalog_writer::rewrite(shard, |catalog| catalog_records::apply(catalog, records)).await
-        }
-    }
+    catalog_writer::apply(shard, records).await
 }

@@ -2,7 +2,7 @@
 //! topics and ACLs that a shadow copies.
 
 use crate::cluster::forward;
-use crate::metadata::{catalog_records, catalog_writer, standalone_controller};
+use crate::metadata::{catalog_writer, standalone_controller};
 use crate::shard::shard::Shard;
 use controller::Requester;
 use metadata::changes::{self, NewTopic, Refusal};
@@ -70,7 +70,8 @@ pub(crate) async fn secure(
     if records.is_empty() {
         return Ok(());
     }
-    catalog_writer::rewrite(shard, |catalog| catalog_records::apply(catalog, &records)).await
+    shard.catalogue().controller.set(None);
+    catalog_writer::apply(shard, &records).await
 }
 
 /// Adopts the topics of a shadow's source, and returns those that do not fit. Runs on shard 0.

@@ -61,6 +61,10 @@ impl Request {
         wire::primitives::Reader::new(self.body_bytes())
     }
 
+    pub(crate) fn shared_body(&self) -> SharedBytes {
+        self.payload.slice(self.body_at as usize..self.payload.len())
+    }
+
     pub(crate) fn body_bytes(&self) -> &[u8] {
         &self.payload[self.body_at as usize..]
     }

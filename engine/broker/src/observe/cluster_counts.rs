@@ -4,7 +4,6 @@ use crate::observe::metrics::{put_header, put_metric};
 use metadata::image::{MetadataImage, NOBODY};
 use model::BrokerId;
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 /// What shard 0 and the replica fetchers report to the metrics thread.
@@ -37,7 +36,7 @@ impl ClusterCounts {
     fn follow_catch_up(&self, image: &MetadataImage, me: BrokerId) {
         let is_fenced = image.brokers.get(&me).is_none_or(|broker| broker.is_fenced);
         if is_fenced || !self.has_caught_up.load(Relaxed) {
-            let partitions = image.by_id.values().flat_map(|topic| &topic.partitions);
+            let partitions = image.by_id.values().flat_map(|topic| topic.partitions.iter());
             let own = partitions.filter(|one| one.leader != NOBODY && one.replicas.contains(&me));
             let behind = own.filter(|one| !one.in_sync.contains(&me)).count();
             self.replicas_behind.store(behind, Relaxed);
@@ -48,11 +47,10 @@ impl ClusterCounts {
     /// Counts the ISR changes of the partitions that this broker leads in `after`.
     pub(crate) fn on_image(&self, before: &MetadataImage, after: &MetadataImage, me: BrokerId) {
         self.follow_catch_up(after, me);
-        for (id, topic) in &after.by_id {
-            let Some(old) = before.by_id.get(id).filter(|old| !Arc::ptr_eq(old, topic)) else {
-                continue;
-            };
-            for (old, new) in old.partitions.iter().zip(&topic.partitions) {
+        for (old, new) in after.changed_topics(before) {
+            let Some((old, new)) = old.zip(new) else { continue };
+            let changed = new.partitions.differences(&old.partitions);
+            for (old, new) in changed.filter_map(|index| old.placed(index).zip(new.placed(index))) {
                 // Before its first metadata, a broker has placeholders with a negative epoch.
                 if new.leader == me && old.partition_epoch >= 0 {
                     let lacks = |of: &[BrokerId], any: &[BrokerId]| {

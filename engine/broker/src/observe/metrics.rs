@@ -399,9 +399,14 @@ pub const METRICS: &[Metric] = &[
         "Partitions handed over to another shard because the load changed.",
     ),
     counter(
+        "weir_partition_handover_failures_total",
+        "",
+        "Attempts to hand a partition over that failed because it was busy or offline.",
+    ),
+    counter(
         "weir_handover_pause_seconds_total",
         "",
-        "Time for which requests were paused to hand partitions over.",
+        "Time for which the requests of moving partitions were paused.",
     ),
     counter("weir_shard_hops_total", "", "Messages sent between shards."),
     counter(

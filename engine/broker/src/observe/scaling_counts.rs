@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 #[derive(Default)]
 pub(crate) struct ScalingCounts {
     pub(crate) handovers: AtomicU64,
+    pub(crate) failures: AtomicU64,
     pub(crate) paused_ns: AtomicU64,
 }
 
@@ -14,6 +15,7 @@ impl ScalingCounts {
         put_metric(out, "weir_shards", shards);
         put_metric(out, "weir_shards_active", active);
         put_metric(out, "weir_partition_handovers_total", self.handovers.load(Relaxed));
+        put_metric(out, "weir_partition_handover_failures_total", self.failures.load(Relaxed));
         let paused_s = self.paused_ns.load(Relaxed) as f64 / 1e9;
         put_metric(out, "weir_handover_pause_seconds_total", paused_s);
     }

@@ -5,7 +5,7 @@ use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::remote_log;
 use crate::remote_storage::agreement;
 use crate::replication::resync;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
 use model::{LeaderEpoch, Marker, Offset};
@@ -38,7 +38,7 @@ async fn install(
     producers: &Producers,
     aborts_in: Option<LeaderEpoch>,
 ) -> Result<(), Failure> {
-    let _route = shard.routes.enter(Traffic::Fetch).await;
+    let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
     if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }
@@ -151,7 +151,7 @@ async fn lead(
     let open = remote_log::open_transactions(&hosted.producers.borrow(), log_end);
     list_as_aborted(&mut head, &open);
     archive.swap(hosted.id, stored, writer, head).await?;
-    let _route = shard.routes.enter(Traffic::Fetch).await;
+    let _route = shard.routes.enter(Traffic::Fetch, Scope::Partition(hosted.id)).await;
     if hosted.role() != Role::Follows || hosted.is_closing() || hosted.log.log_end() != log_end {
         return Err(Failure::Ended);
     }

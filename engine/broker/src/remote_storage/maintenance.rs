@@ -8,6 +8,7 @@ use crate::remote_storage::{
     bootstrap, compaction, disabling, eviction, garbage, identity, sole_process, topic_deletion,
     upload,
 };
+use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use metadata::image::{MetadataImage, TopicImage};
 use model::{LeaderEpoch, Offset};
@@ -18,7 +19,6 @@ use runtime::clock::{self, Nanos};
 use runtime::{Slice, spawn, timer};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -58,9 +58,11 @@ fn apply_rates(shard: &Shard, image: &MetadataImage) {
 }
 
 async fn schedule(shard: Rc<Shard>) {
-    let (slots, mut next_round) = (Budget::new(CONCURRENCY), Nanos(0));
+    let (slots, mut next_round, mut watch) =
+        (Budget::new(CONCURRENCY), Nanos(0), PartitionWatch::default());
     while !shard.stopping.get() {
-        let (image, changes, now) = (shard.image(), shard.hosted_changes.get(), clock::now());
+        let (image, now) = (shard.image(), clock::now());
+        let changed = watch.advance(&shard, &image);
         let is_round = now >= next_round;
         if is_round {
             next_round = now + shard.node.config.remote.task_interval;
@@ -73,14 +75,13 @@ async fn schedule(shard: Rc<Shard>) {
         }
         apply_rates(&shard, &image);
         let mut slice = Slice::begin();
-        for hosted in shard.all_hosted().iter().map(Rc::downgrade).collect::<Vec<_>>() {
-            if let Some(hosted) = hosted.upgrade() {
+        for id in changed.filter(|_| !is_round).unwrap_or_else(|| shard.hosted_ids()) {
+            if let Some(hosted) = shard.replica(id) {
                 consider(&shard, &hosted, is_round.then_some(&slots));
             }
             slice.rest().await;
         }
-        let is_same =
-            || Arc::ptr_eq(&image, &shard.image()) && changes == shard.hosted_changes.get();
+        let is_same = || watch.is_current(&shard, &shard.image());
         let changed = shard.membership.changed.until(|| (!is_same()).then_some(()));
         timer::before(Some(next_round), changed).await;
     }
@@ -134,7 +135,9 @@ async fn run_urgent(shard: Rc<Shard>, hosted: Rc<HostedPartition>, work: Urgent)
             // After a failure the follower fetches from its leader, which may still have everything.
             hosted.tier.compared_in.set(Some(epoch));
             let was_held = was_held || hosted.log.log_end() == Offset::ZERO;
-            shard.hosted_changes.set(shard.hosted_changes.get() + u64::from(was_held));
+            if was_held {
+                shard.hosted_changes.note(hosted.id);
+            }
             result
         }
     };

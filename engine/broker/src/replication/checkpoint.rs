@@ -1,10 +1,13 @@
 //! Checkpoints high watermarks, so that committed records are readable after a restart without
 //! waiting for other replicas.
 
+use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use config::logging::warning;
 use model::{Offset, TopicPartition};
 use runtime::timer;
+use rustc_hash::FxBuildHasher;
+use std::hash::BuildHasher;
 use std::rc::Rc;
 use storage::directory::high_watermarks::{self, HighWatermarks};
 
@@ -39,8 +42,11 @@ pub(crate) async fn note_for_ever(shard: Rc<Shard>) {
 
 /// Differs whenever there is something new to note: a HighWatermark only grows while its partition is served.
 fn progress(shard: &Shard) -> impl PartialEq + Send + use<> {
-    let each = shard.all_hosted().into_iter().map(|one| one.leader.borrow().high_watermark().0);
-    (each.fold(0, i64::wrapping_add), shard.hosted_changes.get(), shard.moves.done.get())
+    let weighted = |hosted: &Rc<HostedPartition>| {
+        let weight = FxBuildHasher.hash_one(hosted.id) | 1;
+        weight.wrapping_mul(hosted.leader.borrow().high_watermark().0 as u64)
+    };
+    (shard.all_hosted().iter().map(weighted).fold(0, u64::wrapping_add), shard.moves.done.get())
 }
 
 /// Notes it, on the first shard. What is less than was noted before is durable once this returns: other records may come
@@ -55,7 +61,12 @@ pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), String> {
     let mut dirs = vec![HighWatermarks::new(); shard.node.dirs.len()];
     for to in 0..shard.mailbox.shards() {
         for (id, (number, offset)) in shard.call(to, async |shard| known(&shard)).await {
-            dirs[number].insert(id, offset);
+            // A zero is needed only to override an older entry.
+            let is_noted =
+                || shard.membership.noted.borrow().iter().any(|dir| dir.contains_key(&id));
+            if offset > Offset::ZERO || is_noted() {
+                dirs[number].insert(id, offset);
+            }
         }
     }
     for (number, known) in dirs.into_iter().enumerate() {

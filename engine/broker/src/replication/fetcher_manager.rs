@@ -2,63 +2,77 @@
 
 use crate::cluster::controllers;
 use crate::replication::replica_fetcher::ReplicaFetcher;
-use crate::replication::source::{Source, SourcePartition, SourceTopic};
+use crate::replication::source::{Source, SourcePartition};
 use crate::replication::source_view::View;
+use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
+use model::{BrokerId, TopicPartition};
 use partition::Manner;
-use runtime::spawn;
+use runtime::{Slice, spawn};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Copies, for ever, from whoever leads.
+/// Keeps the fetchers' view up to date with the metadata and with handovers.
 pub(crate) async fn follow(shard: Rc<Shard>) {
-    let view = Rc::new(View::default());
-    let mut seen: Option<Arc<MetadataImage>> = None;
+    let member = shard.node.config.member.as_ref().expect("only members follow");
+    let (view, mut watch) = (Rc::new(View::default()), PartitionWatch::default());
+    // The number of followed partitions of each leader.
+    let (mut source, mut counts) = (Source::default(), BTreeMap::<i32, usize>::new());
     loop {
-        let (image, placement) = (shard.image(), shard.routes.version());
-        let source = source_of(&shard, &image);
-        let leaders: Vec<i32> = source.brokers.keys().copied().collect();
-        view.see(&shard, source);
-        for leader in leaders {
+        let (image, placement) =
+            (Arc::clone(&shard.membership.applied.borrow()), shard.routes.version());
+        let ids = watch.advance(&shard, &image).unwrap_or_else(|| {
+            let own = image.by_id.values().flat_map(|topic| shard.own(topic));
+            own.chain(source.partitions.keys().copied()).collect()
+        });
+        let mut slice = Slice::begin();
+        for id in ids {
+            let followed = followed(&shard, &image, id);
+            if source.partitions.get(&id) != followed.as_ref() {
+                if let Some(old) = source.partitions.remove(&id) {
+                    counts.entry(old.leader).and_modify(|count| *count -= 1);
+                }
+                if let Some(new) = followed {
+                    *counts.entry(new.leader).or_default() += 1;
+                    source.partitions.insert(id, new);
+                }
+            }
+            slice.rest().await;
+        }
+        counts.retain(|_, count| *count > 0);
+        let address = |id: &i32| {
+            let (host, port) =
+                image.brokers.get(&BrokerId(*id))?.endpoints.get(&member.listener)?;
+            Some((*id, format!("{host}:{port}")))
+        };
+        source.brokers = counts.keys().filter_map(address).collect();
+        view.see(&shard, source.clone());
+        for &leader in source.brokers.keys() {
             if view.copied.borrow_mut().insert(leader) {
                 let (shard, view) = (Rc::clone(&shard), Rc::clone(&view));
-                let member = shard.node.config.member.as_ref().expect("only members copy");
                 let settings = controllers::settings_by(&shard, &member.to_brokers);
                 spawn(ReplicaFetcher::run(shard, view, settings, leader, Manner::Replica));
             }
         }
-        seen.replace(image);
         let is_new = || {
-            let now = shard.image();
-            let is_same = seen.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &now));
+            let is_same = Arc::ptr_eq(&image, &shard.membership.applied.borrow());
             (!is_same || placement != shard.routes.version()).then_some(())
         };
         shard.membership.changed.until(is_new).await;
     }
 }
 
-/// Who leads what this shard is to follow. Brokers that lead nothing of it are not among them.
-fn source_of(shard: &Shard, image: &MetadataImage) -> Source {
-    let member = shard.node.config.member.as_ref().expect("only members follow");
-    let mut source = Source::default();
-    for topic in image.by_id.values() {
-        let mut partitions = BTreeMap::new();
-        for id in shard.own(topic) {
-            let Some(placed) = topic.placed(id.partition.0) else { continue };
-            let Some(leader) = image.brokers.get(&placed.leader) else { continue };
-            let Some((host, port)) = leader.endpoints.get(&member.listener) else { continue };
-            if placed.leader == shard.node.id() {
-                continue;
-            }
-            source.brokers.entry(placed.leader.0).or_insert_with(|| format!("{host}:{port}"));
-            let (leader, leader_epoch) = (placed.leader.0, Some(placed.leader_epoch));
-            partitions.insert(id.partition.0, SourcePartition { leader, leader_epoch });
-        }
-        if !partitions.is_empty() {
-            source.topics.insert(topic.id, SourceTopic { name: topic.name.clone(), partitions });
-        }
-    }
-    source
+/// The leadership of a partition, if this shard is to follow it.
+fn followed(shard: &Shard, image: &MetadataImage, id: TopicPartition) -> Option<SourcePartition> {
+    let topic = image.by_id.get(&id.topic_id).filter(|topic| shard.has(topic, id))?;
+    let placed = topic.placed(id.partition.0)?;
+    let is_led_elsewhere =
+        placed.leader != shard.node.id() && image.brokers.contains_key(&placed.leader);
+    is_led_elsewhere.then(|| SourcePartition {
+        topic: topic.name.clone(),
+        leader: placed.leader.0,
+        leader_epoch: Some(placed.leader_epoch),
+    })
 }

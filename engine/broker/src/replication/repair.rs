@@ -113,7 +113,7 @@ async fn look_after(shard: &Rc<Shard>, hosted: &Rc<HostedPartition>, is_late: bo
         }
         Err(_) if placed().is_some_and(|placed| placed.leader == me) => {
             hosted.producers.in_doubt.set(false);
-            shard.obey(shard.image());
+            retake_role(shard, hosted);
         }
         Err(why) => {
             // A leader that cannot give it may need what is here.
@@ -147,11 +147,15 @@ fn may_go(shard: &Shard, hosted: &HostedPartition) -> bool {
 /// Has the controllers told that it is lost, or that it is back.
 fn give_up(shard: &Rc<Shard>, hosted: &HostedPartition, is_given_up: bool) {
     hosted.is_given_up.set(is_given_up);
-    // Its copier begins another session, without it or with it.
-    shard.hosted_changes.set(shard.hosted_changes.get() + 1);
     shard.membership.has_failed.set(true);
-    // It may have been elected meanwhile.
-    shard.obey(shard.image());
+    retake_role(shard, hosted);
+}
+
+/// The replica may have been elected meanwhile, and its fetcher must add or remove it.
+fn retake_role(shard: &Rc<Shard>, hosted: &HostedPartition) {
+    shard.hosted_changes.note(hosted.id);
+    shard.replica(hosted.id).iter().for_each(|hosted| shard.take_role(hosted));
+    shard.membership.changed.notify();
 }
 
 async fn mend(shard: &Shard, hosted: &HostedPartition, others: &[BrokerId]) -> Result<(), String> {

@@ -15,7 +15,7 @@ use crate::replication::resync;
 use crate::replication::session::{Asked, Changes, Session, Wanted};
 use crate::replication::source::Source;
 use crate::replication::source_view::{self, View};
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use client::{Connection, Settings, end_offsets, start_offsets};
 use config::logging::{error, event, info, warning, warning_of};
@@ -58,6 +58,10 @@ const QUIET_AFTER: u32 = 10;
 const QUIET_WAIT_MS: i32 = 2500;
 /// A fetch that waits is given up for partitions that it does not name, but not sooner than so after the last one.
 const GIVEN_UP_EVERY: Duration = Duration::from_millis(20);
+/// A new session lists all its partitions again, so a large one first waits for the leader's response.
+/// A Weir leader responds at once when it gains partitions.
+const GRACE_PER_PARTITION: Duration = Duration::from_micros(200);
+const GRACE_MAX: Duration = Duration::from_millis(550);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// A leader answers a replica sooner: as long as it does not the replica is not in sync.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(5);
@@ -246,7 +250,12 @@ impl ReplicaFetcher {
         self.session.touched.extend(self.follower.on_time(now_ms()));
         self.session.touched.extend(self.lane.take_returned());
         let mut wanted = Vec::new();
-        if self.session.goes_on(&self.shard, &source) {
+        if let Some(changed) = self.session.advance(&self.shard, &source) {
+            if !changed.is_empty() {
+                // They may have caught up with another leader meanwhile.
+                self.follower.doubt_behind(|id, _| !changed.contains(&id));
+                self.session.touched.extend(changed);
+            }
             for id in std::mem::take(&mut self.session.touched) {
                 match Wanted::of(&self.shard, &source, self.broker, id) {
                     Some(one) if !self.is_let_be(id, now) => wanted.push(one),
@@ -462,7 +471,7 @@ impl ReplicaFetcher {
         };
         let malformed = |error: wire::WireError| format!("malformed Fetch response: {error}");
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
-        let mut got = Vec::new();
+        let (mut got, body_bytes) = (Vec::new(), body.rest().len());
         let error =
             fetch::read_response(body, version, |part| got.push(part)).map_err(malformed)?;
         match error {
@@ -480,7 +489,8 @@ impl ReplicaFetcher {
         let by_name = changes.asked.iter().filter(|_| version < BY_ID);
         let names = by_name.map(|asked| (&*asked.topic, asked.at.id.topic_id)).collect();
         let shard = Rc::clone(&self.shard);
-        let _route = shard.routes.enter(Traffic::Fetch).await;
+        let body = frame.slice(frame.len() - body_bytes..frame.len());
+        let _route = shard.routes.enter(Traffic::Fetch, Scope::FetchResponse(body, version)).await;
         self.take_all(&got, &names).await
     }
 
@@ -577,8 +587,7 @@ impl ReplicaFetcher {
 
     fn is_still_led(&self, one: &Wanted) -> bool {
         let source = self.view.source.borrow();
-        let topic = source.topics.get(&one.id.topic_id);
-        let led = topic.and_then(|topic| topic.partitions.get(&one.id.partition.0));
+        let led = source.partitions.get(&one.id);
         led.is_some_and(|led| led.leader == self.broker && led.leader_epoch == one.leader_epoch)
     }
 
@@ -643,13 +652,14 @@ impl ReplicaFetcher {
         sent.map_err(|error| format!("sending a fetch failed: {error}"))?;
         let patience = if is_replica { REPLICA_PATIENCE } else { PATIENCE };
         let (view, broker, may_at) = (Rc::clone(&self.view), self.broker, self.given_up_at);
+        let grace = (GRACE_PER_PARTITION * self.session.asked.len() as u32).min(GRACE_MAX);
         let more = async {
             if !is_replica {
                 std::future::pending::<()>().await;
             }
             let has_more = || leads_more(&view.source.borrow(), &source, broker).then_some(());
             view.changed.until(has_more).await;
-            timer::sleep_until(may_at + GIVEN_UP_EVERY).await;
+            timer::sleep_until((may_at + GIVEN_UP_EVERY).max(clock::now() + grace)).await;
             Ok(Answer::GivenUp)
         };
         let answer = async {
@@ -864,31 +874,14 @@ fn quiet_wait_ms(lag_ms_max: u64) -> i32 {
 
 /// Whether a broker leads partitions now that it did not lead before, or in another epoch.
 fn leads_more(now: &Rc<Source>, before: &Rc<Source>, broker: i32) -> bool {
-    if Rc::ptr_eq(now, before) {
-        return false;
-    }
-    now.topics.iter().any(|(id, topic)| {
-        let known = before.topics.get(id);
-        topic.partitions.iter().filter(|(_, one)| one.leader == broker).any(|(index, one)| {
-            let known = known.and_then(|known| known.partitions.get(index));
-            known.is_none_or(|known| {
-                (known.leader, known.leader_epoch) != (broker, one.leader_epoch)
-            })
-        })
-    })
+    now.changes(before).any(|(_, new)| new.is_some_and(|new| new.leader == broker))
 }
 
 /// What a broker leads, as far as this shard has it.
 fn led_by(shard: &Rc<Shard>, view: &View, broker: i32) -> impl Iterator<Item = Wanted> {
     let source = Rc::clone(&view.source.borrow());
-    let mut wanted = Vec::new();
-    for (topic_id, topic) in &source.topics {
-        for index in topic.partitions.keys() {
-            let id = TopicPartition { topic_id: *topic_id, partition: PartitionIndex(*index) };
-            wanted.extend(Wanted::of(shard, &source, broker, id));
-        }
-    }
-    wanted.into_iter()
+    let ids = source.partitions.keys();
+    Vec::from_iter(ids.filter_map(|id| Wanted::of(shard, &source, broker, *id))).into_iter()
 }
 
 #[cfg(test)]

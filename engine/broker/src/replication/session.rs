@@ -25,12 +25,11 @@ impl Wanted {
         broker: i32,
         id: TopicPartition,
     ) -> Option<Self> {
-        let topic = source.topics.get(&id.topic_id)?;
-        let led = topic.partitions.get(&id.partition.0).filter(|one| one.leader == broker)?;
+        let led = source.partitions.get(&id).filter(|one| one.leader == broker)?;
         let hosted = shard.replica(id)?;
         let is_copy =
             hosted.role() != Role::Leads && !hosted.log.is_offline() && !hosted.is_in_doubt();
-        let (topic, leader_epoch) = (topic.name.clone(), led.leader_epoch);
+        let (topic, leader_epoch) = (led.topic.clone(), led.leader_epoch);
         let waits = leader_epoch.is_some_and(|epoch| shard.awaits_bootstrap(&hosted, epoch));
         (is_copy && !waits).then_some(Self { id, topic, hosted, leader_epoch })
     }
@@ -88,29 +87,42 @@ pub(crate) struct Session {
     pub(crate) asked: BTreeMap<TopicPartition, Rc<Asked>>,
     /// Partitions that may not be any more as they were asked for.
     pub(crate) touched: BTreeSet<TopicPartition>,
-    /// What it began with: who leads, changes of the shard's partitions, failed directories.
+    /// As of the last request: the leaders, the number of changes of the shard's partitions, and the
+    /// number of failed directories.
     source: Rc<Source>,
-    of_shard: (u64, usize),
+    hosted_changes: u64,
+    failed_dirs: usize,
 }
 
 impl Session {
-    /// Whether the next request may name only what was touched; else nothing counts as asked for any more. A leader takes
-    /// what it remembers as said again by each request, so it must not outlast a copy that was cut, dropped or lost.
-    pub(crate) fn goes_on(&mut self, shard: &Shard, source: &Rc<Source>) -> bool {
-        let failed = shard.node.dirs.iter().filter(|dir| dir.health.is_offline()).count();
-        let of_shard = (shard.hosted_changes.get(), failed);
-        let goes_on =
-            self.epoch > 0 && Rc::ptr_eq(&self.source, source) && self.of_shard == of_shard;
-        if !goes_on {
-            *self = Self { id: self.id, source: Rc::clone(source), of_shard, ..Self::default() };
+    /// The partitions whose leadership or replica has changed since the last request. Returns `None`
+    /// if the session starts again. A leader takes each request to repeat what it remembers, so the
+    /// next one must correct every replica that was truncated, dropped or lost.
+    pub(crate) fn advance(
+        &mut self,
+        shard: &Shard,
+        source: &Rc<Source>,
+    ) -> Option<BTreeSet<TopicPartition>> {
+        let failed_dirs = shard.node.dirs.iter().filter(|dir| dir.health.is_offline()).count();
+        let is_usable = self.epoch > 0 && self.failed_dirs == failed_dirs;
+        let changed = is_usable.then(|| shard.hosted_changes.since(self.hosted_changes)).flatten();
+        let changed = changed.map(|ids| {
+            ids.into_iter().chain(source.changes(&self.source).map(|(id, _)| id)).collect()
+        });
+        if changed.is_none() {
+            *self = Self { id: self.id, failed_dirs, ..Self::default() };
         }
-        goes_on
+        (self.source, self.hosted_changes) = (Rc::clone(source), shard.hosted_changes.count());
+        changed
     }
 
     /// Asks for a partition, unless the source knows that much.
     pub(crate) fn ask(&mut self, one: Wanted, from: Offset, changes: &mut Changes) {
         let (at, log_start) = (one.position(), one.hosted.log_start());
-        let is_same = |old: &Rc<Asked>| (old.from, old.at, old.log_start) == (from, at, log_start);
+        let is_same = |old: &Rc<Asked>| {
+            (old.from, old.at, old.log_start) == (from, at, log_start)
+                && old.hosted.as_ptr() == Rc::as_ptr(&one.hosted)
+        };
         if !self.asked.get(&one.id).is_some_and(is_same) {
             let hosted = Rc::downgrade(&one.hosted);
             let asked = Rc::new(Asked { topic: one.topic, hosted, from, log_start, at });

@@ -1,29 +1,43 @@
 //! The metadata of a replication source: its brokers, topics and partition leaders.
 
-use model::{LeaderEpoch, TopicId, TopicName};
+use metadata::shared_map::SharedMap;
+use model::{LeaderEpoch, TopicId, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 
 /// A partition's metadata in the source cluster.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SourcePartition {
-    /// -1: nobody at the moment.
+    pub(crate) topic: TopicName,
+    /// It is -1 while the partition has no leader.
     pub(crate) leader: i32,
     pub(crate) leader_epoch: Option<LeaderEpoch>,
 }
 
 /// A topic's metadata in the source cluster.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SourceTopic {
     pub(crate) name: TopicName,
-    /// By index.
-    pub(crate) partitions: BTreeMap<i32, SourcePartition>,
+    pub(crate) partitions: i32,
 }
 
 /// The latest known metadata of the source cluster.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Source {
     pub(crate) cluster_id: String,
     /// HOST:PORT by id.
     pub(crate) brokers: BTreeMap<i32, String>,
+    /// Only a shadow has them.
     pub(crate) topics: BTreeMap<TopicId, SourceTopic>,
+    pub(crate) partitions: SharedMap<TopicPartition, SourcePartition>,
+}
+
+impl Source {
+    /// The partitions whose leadership differs from that in `before`, with the new one.
+    pub(crate) fn changes<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (TopicPartition, Option<&'a SourcePartition>)> {
+        let differences = self.partitions.differences(&before.partitions, PartialEq::eq);
+        differences.into_iter().map(|(id, _, new)| (*id, new))
+    }
 }

@@ -3,7 +3,7 @@
 use crate::replication::session::Wanted;
 use crate::replication::source::Source;
 use crate::shard::shard::Shard;
-use model::{PartitionIndex, TopicPartition};
+use model::TopicPartition;
 use runtime::notify::Notify;
 use runtime::{clock, timer};
 use std::cell::{Cell, RefCell};
@@ -49,19 +49,14 @@ impl View {
             self.lacks.borrow_mut().remove(&id);
         }
         let (mut left_out, before) = (0, Rc::clone(&self.source.borrow()));
-        for (topic_id, topic) in &source.topics {
-            for (index, one) in &topic.partitions {
-                let partition = PartitionIndex(*index);
-                let id = TopicPartition { topic_id: *topic_id, partition };
-                let is_asked_for = source.brokers.contains_key(&one.leader)
-                    && Wanted::of(shard, source, one.leader, id).is_some();
-                // The first shard counts all, and each takes its own off.
-                left_out += i64::from(shard.id() == 0) - i64::from(is_asked_for);
-                let was = before.topics.get(topic_id).and_then(|was| was.partitions.get(index));
-                let has_moved = was.is_none_or(|was| was.leader != one.leader);
-                if is_asked_for && (has_moved || !self.lacks.borrow().contains_key(&id)) {
-                    self.on_lag_unknown(shard, id);
-                }
+        for (&id, one) in source.partitions.iter() {
+            let is_asked_for = source.brokers.contains_key(&one.leader)
+                && Wanted::of(shard, source, one.leader, id).is_some();
+            // The first shard counts all, and each takes its own off.
+            left_out += i64::from(shard.id() == 0) - i64::from(is_asked_for);
+            let has_moved = before.partitions.get(&id).is_none_or(|was| was.leader != one.leader);
+            if is_asked_for && (has_moved || !self.lacks.borrow().contains_key(&id)) {
+                self.on_lag_unknown(shard, id);
             }
         }
         shard.node.shadow.leaves_out(left_out - self.left_out.replace(left_out));

@@ -15,7 +15,7 @@ use crate::server::revocation::Access;
 use crate::server::steering::{Steering, fetch_session_of};
 use crate::server::throttling::{Charge, Throttling};
 use crate::shard::response::Outcome;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::share_groups::acquisition;
 use config::logging::warning_of;
@@ -278,7 +278,7 @@ where
             let place = match key {
                 ApiKey::Produce => {
                     // Requests that waited at the gate together could resume in any order.
-                    shard.routes.until_open(Traffic::Produce).await;
+                    shard.routes.until_open(Traffic::Produce, || Scope::of_produce(&request)).await;
                     None
                 }
                 ApiKey::Fetch | ApiKey::ShareFetch => None,

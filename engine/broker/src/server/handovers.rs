@@ -1,20 +1,22 @@
 //! Runs on shard 0: moves partitions between shards, without an error or a reordering for clients.
 //!
-//! A batch of partitions is fsynced while requests continue. Then all shards pause their requests,
-//! the old owners release the partitions, and the new owners take them over. Every wait in the
-//! pause has a timeout. A partition that is not ready by then stays where it is, for a later try.
+//! A batch of partitions is fsynced while requests continue. Then all shards pause the requests for
+//! those partitions. As soon as some have none in progress, their old owners release them, and the new
+//! owners take them over. A partition whose requests make no progress stays, for a later attempt.
 
 use crate::shard::handover::Handover;
 use crate::shard::placement::{Placement, shard_of};
 use crate::shard::routes::Traffic;
 use crate::shard::shard::Shard;
 use crate::share_groups::maintenance;
-use model::TopicPartition;
+use model::{Offset, TopicName, TopicPartition};
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::turns::Turn;
-use runtime::{spawn, timer};
+use runtime::{Slice, spawn, timer};
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -22,74 +24,156 @@ use std::time::Duration;
 
 /// A shard releases at most this many partitions in one pause. Each needs an fsync in it.
 const PARTITIONS_PER_PAUSE: usize = 32;
+/// A partition that is ready waits for the others of its batch for this part of the timeout.
+const ROUNDS_PER_TIMEOUT: u32 = 10;
+/// A busy CPU counts as progress of the requests for this many timeouts.
+const BUSY_TIMEOUTS_MAX: u32 = 20;
 
-/// For each shard, the partitions that it is to release.
-pub(crate) type Batch = Vec<Vec<TopicPartition>>;
+type Named = Vec<(TopicPartition, TopicName)>;
 
-/// Divides the pending handovers into batches.
-pub(crate) fn batches(placement: &Placement) -> Vec<Batch> {
-    let mut all: Batch = vec![Vec::new(); placement.shards];
-    placement.pending.iter().for_each(|(id, owner)| all[*owner].push(*id));
-    all.iter_mut().for_each(|ids| ids.sort_unstable());
-    let count = all.iter().map(|ids| ids.len().div_ceil(PARTITIONS_PER_PAUSE)).fold(0, usize::max);
-    let batch = |number| {
-        let part = |ids: &Vec<_>| ids.chunks(PARTITIONS_PER_PAUSE).nth(number).map(<[_]>::to_vec);
-        all.iter().map(|ids| part(ids).unwrap_or_default()).collect()
-    };
-    (0..count).map(batch).collect()
-}
-
-/// Changes the number of active shards. Existing partitions keep their owners until `hand_over`.
-/// Returns false, and changes nothing, if the requests in progress did not end within `timeout`.
-pub(crate) async fn set_active(first: &Rc<Shard>, active: usize, timeout: Duration) -> bool {
-    let _exclusive = exclude_metadata_changes(first).await;
-    let mut placement = Placement::new(first.mailbox.shards(), active);
-    let owned = on_each(first, |_| async |shard: Rc<Shard>| shard.user_partitions()).await;
-    for (owner, ids) in owned.into_iter().enumerate() {
-        let misplaced = ids.into_iter().filter(|id| shard_of(*id, active) != owner);
-        placement.pending.extend(misplaced.map(|id| (id, owner)));
-    }
-    paused(first, timeout, async || install(first, placement, Vec::new()).await).await.is_some()
-}
-
-/// Hands over those partitions of a batch that are ready, and returns their number. Returns `None`
-/// if the requests in progress did not end within `timeout`.
-pub(crate) async fn hand_over(first: &Rc<Shard>, batch: Batch, timeout: Duration) -> Option<usize> {
-    let prepare = |to: usize| {
-        let ids = batch[to].clone();
-        async move |shard: Rc<Shard>| sync(&shard, ids, clock::now() + 4 * timeout).await
-    };
-    let batch = on_each(first, prepare).await;
-    if batch.iter().all(Vec::is_empty) {
-        forget_deleted(first, timeout).await;
-        return Some(0);
-    }
-    let _exclusive = exclude_metadata_changes(first).await;
-    let body = async || {
-        let release = |to: usize| {
-            let ids = batch[to].clone();
-            async move |shard: Rc<Shard>| release(&shard, ids, timeout).await
-        };
-        let released: Vec<Handover> = on_each(first, release).await.into_iter().flatten().collect();
-        let (mut placement, count) = (Placement::clone(&first.routes.placement()), released.len());
-        released.iter().for_each(|handover| _ = placement.pending.remove(&handover.id));
-        install(first, placement, released).await;
-        first.node.scaling.handovers.fetch_add(count as u64, Relaxed);
-        count
-    };
-    paused(first, timeout, body).await
-}
-
-/// Ends the pending handovers of partitions that have left this broker, if there are any.
-async fn forget_deleted(first: &Rc<Shard>, timeout: Duration) {
+/// Divides the pending handovers into batches. The most recently written partitions come first, because
+/// they cause the load. It also forgets the partitions that have left this broker.
+pub(crate) async fn batches(first: &Rc<Shard>) -> Vec<Vec<TopicPartition>> {
     let (image, placement) = (first.image(), Arc::clone(&first.routes.placement()));
     let is_here = |id: &TopicPartition| {
-        let placed = image.by_id.get(&id.topic_id).and_then(|topic| topic.placed(id.partition.0));
-        placed.is_some_and(|placed| placed.replicas.contains(&first.node.id()))
+        image.placed(*id).is_some_and(|placed| placed.replicas.contains(&first.node.id()))
     };
     if !placement.pending.keys().all(is_here) {
-        set_active(first, placement.active, timeout).await;
+        set_active(first, placement.active).await;
     }
+    let own = async |shard: Rc<Shard>| {
+        let (placement, mut own, mut slice) =
+            (Arc::clone(&shard.routes.placement()), Vec::new(), Slice::begin());
+        for (&id, _) in placement.pending.iter().filter(|(_, owner)| **owner == shard.id()) {
+            let log = shard
+                .replica(id)
+                .map(|hosted| Rc::clone(&hosted.log))
+                .filter(|log| log.log_end() > Offset::ZERO);
+            own.push((Reverse(log.map(|log| log.last_write_at(log.log_end()))), id));
+            slice.rest().await;
+        }
+        own.sort_unstable();
+        own
+    };
+    let mut batches = Vec::new();
+    for own in on_each(first, |_| own).await {
+        batches.resize(batches.len().max(own.len().div_ceil(PARTITIONS_PER_PAUSE)), Vec::new());
+        for (batch, part) in batches.iter_mut().zip(own.chunks(PARTITIONS_PER_PAUSE)) {
+            batch.extend(part.iter().map(|(_, id)| *id));
+        }
+    }
+    batches
+}
+
+/// Changes the number of active shards. It pauses nothing, because the existing partitions keep their
+/// owners until `hand_over`.
+pub(crate) async fn set_active(first: &Rc<Shard>, active: usize) {
+    let _exclusive = exclude_metadata_changes(first).await;
+    let (mut placement, mut slice) =
+        (Placement::new(first.mailbox.shards(), active), Slice::begin());
+    let owned = on_each(first, |_| async |shard: Rc<Shard>| shard.user_partitions()).await;
+    for (owner, ids) in owned.into_iter().enumerate() {
+        for id in ids.into_iter().filter(|id| shard_of(*id, active) != owner) {
+            placement.pending.insert(id, owner);
+            slice.rest().await;
+        }
+    }
+    install(first, placement, Vec::new()).await;
+}
+
+/// Hands over those partitions of a batch that become ready, and returns their number. It stops waiting
+/// for requests after `timeout` without progress, or once `is_cancelled`.
+pub(crate) async fn hand_over(
+    first: &Rc<Shard>,
+    batch: Vec<TopicPartition>,
+    timeout: Duration,
+    is_cancelled: &Cell<bool>,
+) -> usize {
+    let prepare = |_| {
+        let ids = batch.clone();
+        async move |shard: Rc<Shard>| sync(&shard, ids, clock::now() + 4 * timeout).await
+    };
+    let synced = on_each(first, prepare).await.into_iter().flatten();
+    // A long metadata change ends before the pause begins.
+    drop(exclude_metadata_changes(first).await);
+    let image = first.image();
+    let named = |id: TopicPartition| Some((id, image.by_id.get(&id.topic_id)?.name.clone()));
+    let mut waiting: Named = synced.filter_map(named).collect();
+    let (began, mut moved) = (clock::now(), 0);
+    let (mut deadline, mut older_before) = (began + timeout, usize::MAX);
+    while !waiting.is_empty() && clock::now() < deadline && !is_cancelled.get() {
+        let round = clock::now() + timeout / ROUNDS_PER_TIMEOUT;
+        let (busy, older, is_working) = drain(first, Traffic::Produce, &waiting, round).await;
+        let ready: Named = waiting.extract_if(.., |(id, _)| !busy.contains(id)).collect();
+        if !ready.is_empty() {
+            moved += transfer(first, ready, timeout).await;
+        }
+        let is_working = is_working && clock::now() < began + timeout * BUSY_TIMEOUTS_MAX;
+        if older < std::mem::replace(&mut older_before, older) || is_working {
+            deadline = clock::now() + timeout;
+        }
+    }
+    open(first, &waiting).await;
+    first.node.scaling.paused_ns.fetch_add(clock::now().since(began), Relaxed);
+    moved
+}
+
+/// Pauses a kind of traffic for these partitions, and waits for it. Returns the partitions that are
+/// still busy, the number of requests from before the pause, and whether a shard is recompressing.
+async fn drain(
+    first: &Rc<Shard>,
+    traffic: Traffic,
+    partitions: &Named,
+    deadline: Nanos,
+) -> (BTreeSet<TopicPartition>, usize, bool) {
+    let step = |_| {
+        let partitions = partitions.clone();
+        async move |shard: Rc<Shard>| {
+            shard.routes.pause(traffic, &partitions);
+            (shard.routes.drain(traffic, deadline).await, shard.unpacked.is_used())
+        }
+    };
+    let (mut busy, mut older, mut is_working) = (BTreeSet::new(), 0, false);
+    for (drained, is_unpacking) in on_each(first, step).await {
+        busy.extend(drained.busy);
+        (older, is_working) = (older + drained.older, is_working || is_unpacking);
+    }
+    (busy, older, is_working)
+}
+
+async fn open(first: &Rc<Shard>, partitions: &[(TopicPartition, TopicName)]) {
+    let step = |_| {
+        let ids: Vec<_> = partitions.iter().map(|(id, _)| *id).collect();
+        async move |shard: Rc<Shard>| shard.routes.open(&ids)
+    };
+    if !partitions.is_empty() {
+        on_each(first, step).await;
+    }
+}
+
+/// Moves partitions that have no produce in progress, and ends their pause. Returns how many moved.
+async fn transfer(first: &Rc<Shard>, mut ready: Named, timeout: Duration) -> usize {
+    let Some(_exclusive) =
+        timer::before(Some(clock::now() + timeout), exclude_metadata_changes(first)).await
+    else {
+        open(first, &ready).await;
+        return 0;
+    };
+    for traffic in [Traffic::Call, Traffic::Fetch] {
+        let (busy, ..) = drain(first, traffic, &ready, clock::now() + timeout).await;
+        open(first, &Vec::from_iter(ready.extract_if(.., |(id, _)| busy.contains(id)))).await;
+    }
+    let step = |_| {
+        let ids = ready.iter().map(|(id, _)| *id).collect();
+        async move |shard: Rc<Shard>| release(&shard, ids, timeout).await
+    };
+    let released: Vec<Handover> = on_each(first, step).await.into_iter().flatten().collect();
+    let (mut placement, count) = (Placement::clone(&first.routes.placement()), released.len());
+    released.iter().for_each(|handover| _ = placement.pending.remove(&handover.id));
+    install(first, placement, released).await;
+    first.node.scaling.handovers.fetch_add(count as u64, Relaxed);
+    open(first, &ready).await;
+    count
 }
 
 /// Waits for, and then excludes, topic changes, role changes and high watermark checkpoints. Each
@@ -116,25 +200,6 @@ where
     });
     runtime::all(calls.collect()).await;
     outputs.into_iter().filter_map(Cell::into_inner).collect()
-}
-
-/// Runs `body` while nothing is routed to any partition, unless reaching that state times out.
-async fn paused<T>(
-    first: &Rc<Shard>,
-    timeout: Duration,
-    body: impl AsyncFnOnce() -> T,
-) -> Option<T> {
-    let (began, mut is_drained) = (clock::now(), true);
-    for traffic in Traffic::ALL {
-        let drain = async move |shard: Rc<Shard>| {
-            timer::before(Some(began + timeout), shard.routes.drain(traffic)).await.is_some()
-        };
-        is_drained = is_drained && !on_each(first, |_| drain).await.contains(&false);
-    }
-    let output = if is_drained { Some(body().await) } else { None };
-    on_each(first, |_| async |shard: Rc<Shard>| shard.routes.open()).await;
-    first.node.scaling.paused_ns.fetch_add(clock::now().since(began), Relaxed);
-    output
 }
 
 /// Fsyncs the movable partitions among `ids`, and returns those that succeeded by the deadline. An
@@ -181,15 +246,18 @@ async fn release(shard: &Rc<Shard>, ids: Vec<TopicPartition>, timeout: Duration)
 
 /// Gives every shard the placement, and the partitions that it owns under it.
 async fn install(first: &Rc<Shard>, placement: Placement, mut released: Vec<Handover>) {
-    let placement = Arc::new(placement);
+    let moved: Vec<TopicPartition> = released.iter().map(|handover| handover.id).collect();
     let step_for = |to: usize| {
-        let own = released.extract_if(.., |one| placement.owner(one.id, false) == to);
-        let (own, placement): (Vec<Handover>, _) = (own.collect(), Arc::clone(&placement));
+        let own: Vec<Handover> =
+            released.extract_if(.., |one| placement.owner(one.id, false) == to).collect();
+        // Each shard counts the references to its own copy.
+        let (placement, moved) = (Arc::new(placement.clone()), moved.clone());
         async move |shard: Rc<Shard>| {
-            shard.routes.replace(placement);
+            shard.routes.replace(placement, &moved);
             shard.take_resources();
             own.into_iter().for_each(|handover| take_over(&shard, handover));
             // The replica fetchers follow the partitions.
+            moved.into_iter().for_each(|id| shard.hosted_changes.note(id));
             shard.membership.changed.notify();
         }
     };

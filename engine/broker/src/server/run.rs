@@ -432,6 +432,13 @@ async fn end(shard: &Rc<Shard>, dirs: Vec<DataDir>) -> Result<(bool, Vec<DataDir
     {
         warning!("Failed to checkpoint high watermarks.", error = why);
     }
+    let catalogue = shard.catalogue();
+    let turn = catalogue.turns.take(());
+    turn.come().await;
+    if let Err(error) = catalogue.store.compact(shard.homes()).await {
+        warning!("Failed to rewrite the catalog, so older releases cannot open it.", error = error);
+    }
+    drop(turn);
     for to in 1..shard.mailbox.shards() {
         clean &= shard.call(to, |shard| async move { stop(&shard).await }).await;
     }

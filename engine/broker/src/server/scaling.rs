@@ -1,21 +1,24 @@
 //! Runs on shard 0: samples the shards' utilization, and changes the number of active shards.
 
+use crate::observe::partition_log::partition_name;
 use crate::server::handovers;
-use crate::server::scaling_policy::ScalingPolicy;
+use crate::server::scaling_policy::{self, ScalingPolicy};
 use crate::shard::shard::Shard;
-use config::logging::info;
+use config::logging::{info, warning};
 use runtime::busy_time::BusyTime;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
 use runtime::{spawn, timer};
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
-/// A failed attempt is repeated after these numbers of samples, doubling from one to the other.
-const RETRY_SAMPLES_MIN: u32 = 2;
-const RETRY_SAMPLES_MAX: u32 = 256;
+/// The delay of the next attempt doubles this often, from one sample on.
+const RETRY_DOUBLINGS_MAX: u32 = 8;
+/// So does the time for which it waits for requests, so that slow followers or disks are outlasted.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 /// The source of the shards' utilization.
 #[derive(Clone, Copy)]
@@ -36,7 +39,7 @@ pub(crate) struct Scaling {
 
 struct Sampler {
     source: Utilization,
-    threads: Vec<(BusyTime, Duration)>,
+    threads: Vec<(BusyTime, [Duration; 2])>,
     sampled_at: Nanos,
     utilization: Vec<f64>,
 }
@@ -46,8 +49,8 @@ impl Sampler {
         let (shards, mut threads) = (shard.mailbox.shards(), Vec::new());
         for to in (0..shards).filter(|_| matches!(source, Utilization::Measured)) {
             let busy = shard.call(to, async |_| BusyTime::of_this_thread()).await;
-            let total = busy.total();
-            threads.push((busy, total));
+            let times = [busy.running(), busy.waiting()];
+            threads.push((busy, times));
         }
         Self { source, threads, sampled_at: clock::now(), utilization: vec![0.0; shards] }
     }
@@ -68,9 +71,12 @@ impl Sampler {
         }
         for ((busy, before), share) in self.threads.iter_mut().zip(&mut self.utilization[..active])
         {
-            let total = busy.total();
-            let busy = total.saturating_sub(std::mem::replace(before, total));
-            *share = busy.as_nanos() as f64 / elapsed_ns as f64;
+            let times = [busy.running(), busy.waiting()];
+            let part = |at: usize| {
+                times[at].saturating_sub(before[at]).as_nanos() as f64 / elapsed_ns as f64
+            };
+            *share = scaling_policy::utilization(part(0), part(1));
+            *before = times;
         }
         &self.utilization[..active]
     }
@@ -93,53 +99,76 @@ impl Scaling {
     async fn run(self: Rc<Self>, shard: Rc<Shard>, source: Utilization) {
         let mut sampler = Sampler::new(&shard, source).await;
         let mut policy = ScalingPolicy::new(shard.node.active_shards_min(), shard.mailbox.shards());
-        let (interval, mut retry_samples, mut retry_at) = (sampler.interval(), 0, Nanos(0));
+        let (interval, mut retries) = (sampler.interval(), Retries::default());
         loop {
             timer::sleep(interval).await;
             if self.is_stopping.get() {
                 return;
             }
-            let wanted = policy.on_sample(sampler.sample(shard.routes.active_shards()));
+            let before = shard.routes.active_shards();
+            let wanted = policy.on_sample(sampler.sample(before));
             let has_pending = !shard.routes.placement().pending.is_empty();
-            if wanted.is_none() && !has_pending || clock::now() < retry_at {
+            if wanted.is_none() && (!has_pending || clock::now() < retries.next_at) {
                 continue;
             }
             self.is_changing.set(true);
-            let has_progressed = self.change(&shard, wanted, 2 * interval).await;
+            if let Some(active) = wanted {
+                handovers::set_active(&shard, active).await;
+                info!("Changed the number of active shards.", active = active, before = before);
+                retries = Retries::default();
+            }
+            let timeout = 2 * interval * (1 << retries.failures.min(TIMEOUT_DOUBLINGS_MAX));
+            self.hand_over_pending(&shard, timeout).await;
             self.is_changing.set(false);
             self.changed.notify();
-            retry_samples = match has_progressed {
-                true => 0,
-                false => (2 * retry_samples).clamp(RETRY_SAMPLES_MIN, RETRY_SAMPLES_MAX),
-            };
-            retry_at = clock::now() + retry_samples * interval;
+            if !self.is_stopping.get() {
+                retries.after_attempt(&shard, interval);
+            }
             // The time of the handovers says nothing about the load.
             sampler.sample(shard.routes.active_shards());
         }
     }
 
-    /// Changes the number of active shards, if `wanted`, and tries each pending handover once.
-    /// Returns whether anything changed.
-    async fn change(&self, shard: &Rc<Shard>, wanted: Option<usize>, timeout: Duration) -> bool {
-        let before = shard.routes.active_shards();
-        if let Some(active) = wanted {
-            if !handovers::set_active(shard, active, timeout).await {
-                return false;
-            }
-            info!("Changed the number of active shards.", active = active, before = before);
-        }
-        let mut has_progressed = wanted.is_some();
-        let batches = handovers::batches(&shard.routes.placement());
-        for batch in batches {
+    /// Tries each pending handover once.
+    async fn hand_over_pending(&self, shard: &Rc<Shard>, timeout: Duration) {
+        for batch in handovers::batches(shard).await {
             let began = clock::now();
             if self.is_stopping.get() {
                 break;
             }
-            let Some(moved) = handovers::hand_over(shard, batch, timeout).await else { break };
-            has_progressed |= moved > 0;
+            handovers::hand_over(shard, batch, timeout, &self.is_stopping).await;
             // Requests get at least half of the time.
-            timer::sleep(Duration::from_nanos(clock::now().since(began))).await;
+            timer::sleep(Duration::from_nanos(clock::now().since(began)).min(timeout)).await;
         }
-        has_progressed
+    }
+}
+
+/// The state of the partitions that have not moved. It delays only their next attempt.
+#[derive(Default)]
+struct Retries {
+    /// The number of attempts since the number of active shards last changed.
+    failures: u32,
+    next_at: Nanos,
+    /// The number of partitions that the last warning has reported.
+    reported: usize,
+}
+
+impl Retries {
+    fn after_attempt(&mut self, shard: &Shard, interval: Duration) {
+        let placement = shard.routes.placement();
+        let (count, Some(first)) = (placement.pending.len(), placement.pending.keys().next())
+        else {
+            return;
+        };
+        shard.node.scaling.failures.fetch_add(count as u64, Relaxed);
+        self.failures += 1;
+        self.next_at = clock::now() + interval * (1 << self.failures.min(RETRY_DOUBLINGS_MAX));
+        if std::mem::replace(&mut self.reported, count) != count {
+            warning!(
+                "Partitions could not move to another shard, because they are busy or offline; retrying.",
+                partitions = count,
+                partition = partition_name(&shard.image(), *first)
+            );
+        }
     }
 }

@@ -6,10 +6,19 @@ const SATURATED: f64 = 0.85;
 const MERGED_MAX: f64 = 0.6;
 /// The number of samples, net of those below it, that must show a saturated shard.
 const SAMPLES_TO_GROW: u32 = 4;
-/// The number of consecutive samples that must allow a merge. It doubles, up to the maximum, each
-/// time the load returns soon after a merge.
+/// The number of consecutive samples that must allow a merge. If the load returns within the maximum
+/// after a merge, it grows to twice the length of that lull.
 const SAMPLES_TO_SHRINK: u32 = 40;
 const SAMPLES_TO_SHRINK_MAX: u32 = 2400;
+
+/// A thread that gets less than this share of a core is not helped by more threads.
+const AVAILABLE_MIN: f64 = 0.25;
+
+/// The share of the available time in which a shard has run, from the shares of a sample in which it
+/// has run and has waited for a CPU. Waiting is neither work nor idleness.
+pub(crate) fn utilization(running: f64, waiting: f64) -> f64 {
+    running / (1.0 - waiting).max(AVAILABLE_MIN)
+}
 
 /// The number of active shards doubles from `min` up to `max`, and shrinks by the same steps.
 pub(crate) struct ScalingPolicy {
@@ -51,8 +60,9 @@ impl ScalingPolicy {
     fn on_growth(&mut self) {
         match std::mem::replace(&mut self.samples_since_shrinking, u32::MAX) {
             u32::MAX => {}
-            since if since < 4 * self.samples_to_shrink => {
-                self.samples_to_shrink = (2 * self.samples_to_shrink).min(SAMPLES_TO_SHRINK_MAX);
+            since if since < SAMPLES_TO_SHRINK_MAX => {
+                self.samples_to_shrink =
+                    (2 * (self.samples_to_shrink + since)).min(SAMPLES_TO_SHRINK_MAX);
             }
             _ => self.samples_to_shrink = SAMPLES_TO_SHRINK,
         }
@@ -101,5 +111,19 @@ mod tests {
         assert_eq!(changes(1, 32, bursts(3, 4)), []);
         let periodic = changes(1, 32, bursts(8, 100));
         assert!(periodic.len() <= 5 && periodic.last().unwrap().1 == 2, "{periodic:?}");
+        for period_s in [20, 60, 300] {
+            let periodic = changes(1, 32, bursts(16, 4 * period_s - 16));
+            assert_eq!(
+                Vec::from_iter(periodic.iter().map(|change| change.1)),
+                [2, 1, 2],
+                "every {period_s} s"
+            );
+        }
+    }
+
+    #[test]
+    fn waiting_for_a_cpu_is_not_work() {
+        assert!(utilization(0.06, 0.94) < MERGED_MAX && utilization(0.3, 0.3) < MERGED_MAX);
+        assert!(utilization(0.5, 0.5) > SATURATED && utilization(0.9, 0.0) > SATURATED);
     }
 }

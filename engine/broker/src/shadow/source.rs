@@ -2,7 +2,7 @@
 
 use crate::replication::source::{Source, SourcePartition, SourceTopic};
 use client::Cluster;
-use model::{TopicId, TopicName};
+use model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 
 /// The source, and whether that is all of it: a topic that comes with an error is left out.
@@ -11,6 +11,7 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
     let is_all = told.topics.iter().all(|topic| topic.error_code == 0);
     let mut topics = BTreeMap::new();
     // What cannot be told of a topic at the moment is told soon.
+    let mut all = Vec::new();
     for topic in told.topics.into_iter().filter(|topic| topic.error_code == 0) {
         let name = topic.name.unwrap_or_default();
         if topic.topic_id == TopicId::ZERO {
@@ -22,7 +23,11 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
         let Some(name) = TopicName::new(&name) else {
             return Err(format!("the source reports the invalid topic name {name:?}"));
         };
-        let mut partitions = vec![SourcePartition::default(); topic.partitions.len()];
+        let mut partitions =
+            vec![
+                SourcePartition { topic: name.clone(), leader: 0, leader_epoch: None };
+                topic.partitions.len()
+            ];
         for told in topic.partitions {
             let index = usize::try_from(told.partition_index).ok();
             let Some(place) = index.and_then(|index| partitions.get_mut(index)) else {
@@ -32,12 +37,22 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
                 ));
             };
             let leader_epoch = told.leader_epoch.filter(|epoch| epoch.0 >= 0);
-            *place = SourcePartition { leader: told.leader_id, leader_epoch };
+            (place.leader, place.leader_epoch) = (told.leader_id, leader_epoch);
         }
-        let partitions = (0..).zip(partitions).collect();
-        topics.insert(topic.topic_id, SourceTopic { name, partitions });
+        topics.insert(topic.topic_id, SourceTopic { name, partitions: partitions.len() as i32 });
+        let id =
+            |index| TopicPartition { topic_id: topic.topic_id, partition: PartitionIndex(index) };
+        all.extend((0..).map(id).zip(partitions));
     }
     let at = |node: &client::Node| (node.id, node.address.clone());
     let brokers = cluster.nodes().iter().map(at).collect();
-    Ok((Source { cluster_id: told.cluster_id.unwrap_or_default(), brokers, topics }, is_all))
+    Ok((
+        Source {
+            cluster_id: told.cluster_id.unwrap_or_default(),
+            brokers,
+            topics,
+            partitions: all.into_iter().collect(),
+        },
+        is_all,
+    ))
 }

@@ -52,7 +52,7 @@ impl Topics {
         let topic = |(id, topic): (&TopicId, &SourceTopic)| Topic {
             id: *id,
             name: topic.name.clone(),
-            partitions: topic.partitions.len() as i32,
+            partitions: topic.partitions,
             settings: self.settings.get(id).cloned().unwrap_or_default(),
         };
         let there: Vec<Topic> = source.topics.iter().map(topic).collect();

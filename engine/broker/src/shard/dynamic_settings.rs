@@ -16,8 +16,10 @@ fn valid_value(image: &MetadataImage, name: &str) -> Option<String> {
 
 /// Logs each topic that has become tiered, on a broker that has no store.
 fn warn_of_tiered_topics(before: &MetadataImage, image: &MetadataImage) {
-    for topic in image.by_id.values().filter(|topic| topic.tiering.is_enabled) {
-        if !before.by_id.get(&topic.id).is_some_and(|known| known.tiering.is_enabled) {
+    for (old, new) in image.changed_topics(before) {
+        if let Some(topic) = new.filter(|topic| topic.tiering.is_enabled)
+            && !old.is_some_and(|known| known.tiering.is_enabled)
+        {
             warning!(
                 "The topic is tiered, but this broker has no object store and keeps all new \
                  records on its disks; set weir.remote.storage.url.",

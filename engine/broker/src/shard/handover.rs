@@ -40,7 +40,7 @@ impl Shard {
             return None;
         }
         let (share_groups, waiters) = self.shared.hand_over(id)?;
-        self.change_hosted().remove(&id);
+        self.change_hosted(id).remove(&id);
         waiters.into_iter().for_each(|token| self.answer_moved(token));
         let partition = hosted.hand_over(self);
         Some(Handover { id, log: self.logs.hand_over(&hosted.log), partition, share_groups })
@@ -56,7 +56,7 @@ impl Shard {
             self.watch_followers(id);
         }
         self.shared.take_over(id, share_groups);
-        self.change_hosted().insert(id, Rc::clone(&hosted));
+        self.change_hosted(id).insert(id, Rc::clone(&hosted));
         hosted
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::partitions::isr_proposal::IsrProposal;
 use client::Connection;
+use metadata::image::MetadataImage;
 use model::{BrokerId, Offset, TopicPartition};
 use runtime::notify::Notify;
 use runtime::turns::Turns;
@@ -26,6 +27,10 @@ pub(crate) struct Membership {
     pub(crate) controllers: RefCell<Arc<Vec<String>>>,
     /// Connections to other brokers that nobody uses just now, each with the address that it went to.
     pub(crate) peers: RefCell<BTreeMap<BrokerId, Vec<(String, Connection)>>>,
+    /// The last image whose roles all partitions have taken.
+    pub(crate) applied: RefCell<Arc<MetadataImage>>,
+    /// The elected replicas that cannot lead yet. Each image tries them again.
+    pub(crate) not_leading: RefCell<BTreeSet<TopicPartition>>,
     /// Changes that wait for the controller.
     pub(crate) proposed: RefCell<Vec<IsrProposal>>,
     /// Partitions where a follower may be slow: idle ones are not looked at.

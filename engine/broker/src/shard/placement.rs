@@ -1,7 +1,9 @@
 //! Which shard owns a partition.
 
+use metadata::image::{MetadataImage, TopicImage};
+use metadata::shared_map::SharedMap;
 use model::TopicPartition;
-use rustc_hash::FxHashMap;
+use std::sync::Arc;
 
 /// Neighbouring partitions go to neighbouring shards, and topics start at different ones, so that
 /// one topic spreads evenly however many partitions it has.
@@ -18,13 +20,13 @@ pub(crate) struct Placement {
     pub(crate) shards: usize,
     pub(crate) active: usize,
     /// The current owners of the partitions that are still to be handed over.
-    pub(crate) pending: FxHashMap<TopicPartition, usize>,
+    pub(crate) pending: SharedMap<TopicPartition, usize>,
 }
 
 impl Placement {
     pub(crate) fn new(shards: usize, active: usize) -> Self {
         assert!((1..=shards).contains(&active), "at least one shard is active");
-        Self { shards, active, pending: FxHashMap::default() }
+        Self { shards, active, pending: SharedMap::default() }
     }
 
     pub(crate) fn owner(&self, id: TopicPartition, is_internal: bool) -> usize {
@@ -43,6 +45,32 @@ impl Placement {
             true => (total.saturating_sub(inactive * (shards - active)) / active).max(min),
             false => inactive,
         }
+    }
+}
+
+/// The metadata and the owners as one request sees them. It travels with the request, so that all
+/// shards agree on which of them answers for each partition, even for one that is not on this broker.
+#[derive(Clone)]
+pub(crate) struct RoutedImage {
+    image: Arc<MetadataImage>,
+    placement: Arc<Placement>,
+}
+
+impl RoutedImage {
+    pub(crate) fn new(image: Arc<MetadataImage>, placement: Arc<Placement>) -> Self {
+        Self { image, placement }
+    }
+
+    pub(crate) fn owner(&self, topic: &TopicImage, id: TopicPartition) -> usize {
+        self.placement.owner(id, topic.is_internal())
+    }
+}
+
+impl std::ops::Deref for RoutedImage {
+    type Target = MetadataImage;
+
+    fn deref(&self) -> &MetadataImage {
+        &self.image
     }
 }
 

@@ -53,7 +53,7 @@ impl Shard {
         hosted: &HostedPartition,
         work: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
-        self.change_hosted().remove(&hosted.id);
+        self.change_hosted(hosted.id).remove(&hosted.id);
         hosted.give_back(&**self).await;
         let (result, log) = (work.await, Rc::clone(&hosted.log));
         self.serve_opened(vec![Opened { id: hosted.id, log, recovered: Recovered::default() }])

@@ -1,12 +1,24 @@
-//! A shard's copy of the placement, and the gate that lets it change while no request depends on it.
+//! A shard's copy of the placement, and the gate that lets a partition change its owner while no request
+//! depends on that.
 //!
 //! Work that goes to a partition's owner holds a [`Route`] until the owner has responded. To hand
-//! partitions over, shard 0 closes every shard's gate and waits until no route is left.
+//! partitions over, shard 0 pauses them on every shard, and waits until no route names them. Requests
+//! are parsed for that only while a handover runs.
 
+use crate::network::request::Request;
 use crate::shard::placement::Placement;
+use model::{PartitionIndex, TopicId, TopicName, TopicPartition, TopicRef};
+use runtime::buffer::SharedBytes;
+use runtime::clock::Nanos;
 use runtime::notify::Notify;
+use runtime::timer;
+use rustc_hash::FxHashMap;
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use wire::fetch::{self, FetchRequest};
+use wire::primitives::Reader;
+use wire::produce::ProduceRequest;
 
 /// The kinds of routed work, in the order in which the gate closes for them. Work of one kind may
 /// need that of a later kind to finish: a produce waits for transaction markers and for followers.
@@ -17,24 +29,115 @@ pub(crate) enum Traffic {
     Fetch,
 }
 
-impl Traffic {
-    pub(crate) const ALL: [Self; 3] = [Self::Produce, Self::Call, Self::Fetch];
+/// The partitions that routed work depends on. A message is given by its body and its version.
+pub(crate) enum Scope {
+    Partition(TopicPartition),
+    Partitions(Vec<TopicPartition>),
+    Produce(SharedBytes, i16),
+    Fetch(SharedBytes, i16),
+    FetchResponse(SharedBytes, i16),
+    All,
+}
+
+impl Scope {
+    pub(crate) fn of_produce(request: &Request) -> Self {
+        Self::Produce(request.shared_body(), request.version)
+    }
+
+    pub(crate) fn of_fetch(request: &Request) -> Self {
+        Self::Fetch(request.shared_body(), request.version)
+    }
+}
+
+/// The partitions that are about to move.
+#[derive(Default)]
+struct Paused {
+    /// The kind of traffic that waits for each, together with every earlier kind.
+    partitions: FxHashMap<TopicPartition, Traffic>,
+    topics: BTreeMap<TopicName, TopicId>,
+}
+
+impl Paused {
+    /// Visits the partitions of a scope that are paused for this traffic.
+    fn visit(&self, traffic: Traffic, scope: &Scope, mut visit: impl FnMut(TopicPartition)) {
+        let mut one = |id: TopicPartition| {
+            if self.partitions.get(&id).is_some_and(|paused| *paused >= traffic) {
+                visit(id);
+            }
+        };
+        let mut named = |topic: TopicRef<'_>, index: i32| {
+            let topic_id = match topic {
+                TopicRef::Id(id) => Some(id),
+                TopicRef::Name(name) => self.topics.get(name).copied(),
+            };
+            topic_id.into_iter().for_each(|topic_id| {
+                one(TopicPartition { topic_id, partition: PartitionIndex(index) })
+            });
+        };
+        // A malformed message reaches no partition.
+        match scope {
+            Scope::Partition(id) => one(*id),
+            Scope::Partitions(ids) => ids.iter().copied().for_each(one),
+            Scope::All => self.partitions.keys().copied().for_each(one),
+            Scope::Produce(body, version) => {
+                if let Ok(request) = ProduceRequest::read(Reader::new(body), *version) {
+                    request.partitions().for_each(|asked| named(asked.topic, asked.partition));
+                }
+            }
+            Scope::Fetch(body, version) => {
+                if let Ok(request) = FetchRequest::read(Reader::new(body), *version) {
+                    request.partitions().for_each(|asked| named(asked.topic, asked.partition));
+                }
+            }
+            Scope::FetchResponse(body, version) => {
+                _ = fetch::read_response(Reader::new(body), *version, |part| {
+                    named(part.topic, part.partition)
+                });
+            }
+        }
+    }
+
+    fn blocks(&self, traffic: Traffic, scope: &Scope) -> bool {
+        let mut is_blocked = false;
+        self.visit(traffic, scope, |_| is_blocked = true);
+        is_blocked
+    }
+}
+
+struct InProgress {
+    /// The number of routes that had begun before it.
+    number: u64,
+    traffic: Traffic,
+    scope: Scope,
+}
+
+/// What a wait for the routes of the paused partitions has left on one shard.
+pub(crate) struct Drained {
+    /// The paused partitions that routes still name.
+    pub(crate) busy: BTreeSet<TopicPartition>,
+    /// The number of routes that began before the pause and have not ended. Those of the busy
+    /// partitions may be queued behind them.
+    pub(crate) older: usize,
 }
 
 pub(crate) struct Routes {
     placement: RefCell<Arc<Placement>>,
     /// Increases with each new placement.
     version: Cell<u64>,
-    /// This kind of traffic, and every earlier kind, waits.
-    closed_through: Cell<Option<Traffic>>,
-    in_progress: [Cell<usize>; Traffic::ALL.len()],
-    changed: Notify,
+    paused: RefCell<Paused>,
+    opened: Notify,
+    slots: RefCell<Vec<Option<InProgress>>>,
+    free_slots: RefCell<Vec<usize>>,
+    begun: Cell<u64>,
+    /// The value of `begun` when the produces were paused.
+    paused_after: Cell<u64>,
+    ended: Notify,
 }
 
-/// While it exists, no partition changes its owner.
+/// While it exists, no partition of its scope changes its owner.
 pub(crate) struct Route<'a> {
     routes: &'a Routes,
-    traffic: Traffic,
+    slot: usize,
 }
 
 impl Routes {
@@ -42,9 +145,13 @@ impl Routes {
         Self {
             placement: RefCell::new(Arc::new(placement)),
             version: Cell::default(),
-            closed_through: Cell::default(),
-            in_progress: Default::default(),
-            changed: Notify::default(),
+            paused: RefCell::default(),
+            opened: Notify::default(),
+            slots: RefCell::default(),
+            free_slots: RefCell::default(),
+            begun: Cell::default(),
+            paused_after: Cell::default(),
+            ended: Notify::default(),
         }
     }
 
@@ -60,42 +167,155 @@ impl Routes {
         self.version.get()
     }
 
-    pub(crate) async fn until_open(&self, traffic: Traffic) {
-        self.changed.until(|| (self.closed_through.get() < Some(traffic)).then_some(())).await;
+    fn has_paused(&self) -> bool {
+        !self.paused.borrow().partitions.is_empty()
     }
 
-    /// Waits for the end of a handover, if one is in progress.
-    pub(crate) async fn enter(&self, traffic: Traffic) -> Route<'_> {
-        self.until_open(traffic).await;
-        self.in_progress[traffic as usize].update(|count| count + 1);
-        Route { routes: self, traffic }
+    async fn until_unblocked(&self, traffic: Traffic, scope: &Scope) {
+        self.opened.until(|| (!self.paused.borrow().blocks(traffic, scope)).then_some(())).await;
     }
 
-    /// Closes the gate for `traffic`, and waits until its routes have ended.
-    pub(crate) async fn drain(&self, traffic: Traffic) {
-        self.closed_through.set(Some(traffic));
-        self.changed.until(|| (self.in_progress[traffic as usize].get() == 0).then_some(())).await;
+    /// Waits until `enter` would not wait.
+    pub(crate) async fn until_open(&self, traffic: Traffic, scope: impl FnOnce() -> Scope) {
+        if self.has_paused() {
+            self.until_unblocked(traffic, &scope()).await;
+        }
     }
 
-    pub(crate) fn replace(&self, placement: Arc<Placement>) {
-        let is_drained = self.in_progress.iter().all(|count| count.get() == 0);
-        assert!(is_drained, "owners change only while nothing is routed");
+    /// Waits while a partition of the scope is being handed over.
+    pub(crate) async fn enter(&self, traffic: Traffic, scope: Scope) -> Route<'_> {
+        if self.has_paused() {
+            self.until_unblocked(traffic, &scope).await;
+        }
+        let (number, mut slots) =
+            (self.begun.replace(self.begun.get() + 1), self.slots.borrow_mut());
+        let slot = self.free_slots.borrow_mut().pop().unwrap_or_else(|| {
+            slots.push(None);
+            slots.len() - 1
+        });
+        slots[slot] = Some(InProgress { number, traffic, scope });
+        Route { routes: self, slot }
+    }
+
+    /// Makes new traffic of this kind, and of the earlier kinds, wait for these partitions.
+    pub(crate) fn pause(&self, traffic: Traffic, partitions: &[(TopicPartition, TopicName)]) {
+        let mut paused = self.paused.borrow_mut();
+        if paused.partitions.is_empty() {
+            self.paused_after.set(self.begun.get());
+        }
+        for (id, topic) in partitions {
+            paused.partitions.insert(*id, traffic);
+            paused.topics.insert(topic.clone(), id.topic_id);
+        }
+    }
+
+    /// Waits until no route of this kind names a partition that is paused for it, or until the deadline.
+    pub(crate) async fn drain(&self, traffic: Traffic, deadline: Nanos) -> Drained {
+        let mut awaited = Vec::new();
+        for (slot, route) in self.slots.borrow().iter().enumerate() {
+            if let Some(route) = route.as_ref().filter(|route| route.traffic == traffic) {
+                self.paused
+                    .borrow()
+                    .visit(traffic, &route.scope, |id| awaited.push((slot, route.number, id)));
+            }
+        }
+        let have_ended = self.ended.until(|| {
+            let slots = self.slots.borrow();
+            awaited.retain(|(slot, number, _)| {
+                slots[*slot].as_ref().is_some_and(|route| route.number == *number)
+            });
+            awaited.is_empty().then_some(())
+        });
+        timer::before(Some(deadline), have_ended).await;
+        let slots = self.slots.borrow();
+        let older = slots.iter().flatten().filter(|route| route.number < self.paused_after.get());
+        Drained { busy: awaited.into_iter().map(|(.., id)| id).collect(), older: older.count() }
+    }
+
+    /// Takes a new placement, in which only the `moved` partitions of this broker have other owners.
+    pub(crate) fn replace(&self, placement: Arc<Placement>, moved: &[TopicPartition]) {
+        let paused = self.paused.borrow();
+        for InProgress { scope, .. } in self.slots.borrow().iter().flatten() {
+            paused.visit(Traffic::Fetch, scope, |id| {
+                assert!(!moved.contains(&id), "no route names a partition that moves")
+            });
+        }
         *self.placement.borrow_mut() = placement;
         self.version.update(|version| version + 1);
     }
 
-    pub(crate) fn open(&self) {
-        self.closed_through.set(None);
-        self.changed.notify();
+    /// Ends the pause of these partitions.
+    pub(crate) fn open(&self, partitions: &[TopicPartition]) {
+        let mut paused = self.paused.borrow_mut();
+        partitions.iter().for_each(|id| _ = paused.partitions.remove(id));
+        if paused.partitions.is_empty() {
+            paused.topics.clear();
+        }
+        self.opened.notify();
     }
 }
 
 impl Drop for Route<'_> {
     fn drop(&mut self) {
-        let count = &self.routes.in_progress[self.traffic as usize];
-        count.update(|count| count - 1);
-        if count.get() == 0 && self.routes.closed_through.get() == Some(self.traffic) {
-            self.routes.changed.notify();
+        self.routes.slots.borrow_mut()[self.slot] = None;
+        self.routes.free_slots.borrow_mut().push(self.slot);
+        if self.routes.has_paused() {
+            self.routes.ended.notify();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::try_at_once;
+    use runtime::{Io, Runtime, clock};
+
+    #[test]
+    fn only_work_that_names_a_paused_partition_waits_or_is_waited_for() {
+        let id =
+            |index| TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(index) };
+        let produce = |topic, index| {
+            let mut body = Vec::new();
+            wire::produce::put_request(
+                &mut body,
+                9,
+                1,
+                0,
+                TopicRef::Name(topic),
+                [(index, &[][..])].into_iter(),
+            );
+            Scope::Produce(SharedBytes::copy_of(&body), 9)
+        };
+        let body = async {
+            let routes = Routes::new(Placement::new(2, 1));
+            let (moving, _staying) = (
+                routes.enter(Traffic::Produce, produce("t", 1)).await,
+                routes.enter(Traffic::Produce, produce("t", 0)).await,
+            );
+            routes.pause(
+                Traffic::Produce,
+                &[1, 3].map(|index| (id(index), TopicName::new("t").unwrap())),
+            );
+            let waits = |traffic, scope| try_at_once(routes.enter(traffic, scope)).is_pending();
+            assert!(
+                waits(Traffic::Produce, produce("t", 3))
+                    && !waits(Traffic::Call, Scope::Partition(id(3)))
+            );
+            assert!(
+                !waits(Traffic::Produce, produce("t", 2))
+                    && !waits(Traffic::Produce, produce("u", 3))
+            );
+            let drained = routes.drain(Traffic::Produce, clock::now()).await;
+            assert_eq!((Vec::from_iter(drained.busy), drained.older), (vec![id(1)], 2));
+            routes.open(&[id(3)]);
+            assert!(
+                !waits(Traffic::Produce, produce("t", 3))
+                    && waits(Traffic::Produce, produce("t", 1))
+            );
+            drop(moving);
+            assert!(routes.drain(Traffic::Produce, clock::now()).await.busy.is_empty());
+        };
+        Runtime::new(Io::Epoll).unwrap().block_on(body).unwrap();
     }
 }

@@ -21,14 +21,15 @@ use crate::partitions::remote_log::{Recorded, Tier};
 use crate::partitions::replicated::Change;
 use crate::quotas::client::{running_client, spawn_for};
 use crate::shard::catalogue::Catalogue;
+use crate::shard::hosted_changes::HostedChanges;
 use crate::shard::membership::Membership;
 use crate::shard::moves::{Moves, Stored};
 use crate::shard::node::Node;
-use crate::shard::placement::Placement;
+use crate::shard::placement::{Placement, RoutedImage};
 use crate::shard::produce_results::{ProduceResults, Results};
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::remote_storage::Remote;
-use crate::shard::routes::{Routes, Traffic};
+use crate::shard::routes::{Routes, Scope, Traffic};
 use crate::shard::security_watch::SecurityWatch;
 use crate::shard::share_sessions::ShareSessions;
 use crate::shard::shared_partition::SharedPartitions;
@@ -39,7 +40,6 @@ use metadata::image::{MetadataImage, TopicImage};
 use model::limits::DECOMPRESSED_BYTES_MAX;
 use model::{BatchRewriter, ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use partition::Leader;
-use runtime::Slice;
 use runtime::answers::{AnswerId, Answers};
 use runtime::budget::Budget;
 use runtime::buffer::{ChunkPool, ChunkWriter, SharedBytes};
@@ -51,14 +51,14 @@ use runtime::turns::Turns;
 use rustc_hash::FxHashMap;
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::directory::data_dirs::Recovery;
 use storage::directory::log_manager::{LogManagerConfig, Opened, Refusal};
-use storage::directory::topic_changes::{CatalogStore, TopicStep};
+use storage::directory::topic_changes::CatalogStore;
 use storage::{Log, LogDir, LogManager, StorageError, TailCache};
 use wire::produce::ProduceResult;
 
@@ -66,23 +66,11 @@ use wire::produce::ProduceResult;
 pub(crate) enum Message {
     /// A produce request whose partitions of the receiving shard it is to append. The sender's
     /// image goes along, so that both agree on whose each partition is.
-    Produce {
-        frame: Request,
-        image: Arc<MetadataImage>,
-        token: Token,
-        proofs: Verifications,
-        sent: Nanos,
-    },
+    Produce { frame: Request, image: RoutedImage, token: Token, proofs: Verifications, sent: Nanos },
     /// The results of partitions of the receiving shard's requests.
     Produced(Results),
     /// A fetch request whose partitions of the receiving shard it is to read into the share.
-    Fetch {
-        frame: Request,
-        image: Arc<MetadataImage>,
-        token: Token,
-        share: Box<ShardPart>,
-        sent: Nanos,
-    },
+    Fetch { frame: Request, image: RoutedImage, token: Token, share: Box<ShardPart>, sent: Nanos },
     /// The share, read.
     Fetched { token: Token, share: Box<ShardPart> },
     /// A partition that a fetch found empty has new records, since then: the share, read again.
@@ -99,10 +87,17 @@ pub(crate) enum Message {
     Inspected(AnswerId, Box<dyn Any + Send>),
 }
 
+/// The topics that were created, were deleted or have grown.
+pub(crate) struct ChangedTopics<'a> {
+    /// Their names, sorted.
+    pub(crate) names: Vec<&'a str>,
+    pub(crate) has_deleted: bool,
+}
+
 /// State on a shard that follows from the records of a partition of an internal topic.
 pub(crate) trait CoordinatorState: Any {
     /// Topics came, went or grew.
-    fn on_topics(self: Rc<Self>, shard: &Rc<Shard>);
+    fn on_topics(self: Rc<Self>, shard: &Rc<Shard>, changed: &ChangedTopics<'_>);
     /// Records of the partition were lost, or came from elsewhere: the state is to be read.
     fn on_lost(self: Rc<Self>, shard: &Rc<Shard>);
 }
@@ -140,13 +135,12 @@ pub(crate) struct Shard {
     pub(crate) changed: Notify,
     pub(crate) ready: Cell<bool>,
     pub(crate) stopped: Cell<bool>,
-    image: RefCell<Arc<MetadataImage>>,
+    pub(super) image: RefCell<Arc<MetadataImage>>,
     pub(crate) security_watch: SecurityWatch,
     /// Looked up for every batch: by a hash, which with thousands of partitions costs two misses of the
     /// cache, where a tree costs five.
     hosted: RefCell<FxHashMap<TopicPartition, Rc<HostedPartition>>>,
-    /// How often one of them came, went or changed its role.
-    pub(crate) hosted_changes: Cell<u64>,
+    pub(crate) hosted_changes: HostedChanges,
     pub(crate) logs: LogManager,
     pub(super) cache: Rc<TailCache>,
     /// On shard 0.
@@ -158,7 +152,7 @@ pub(crate) struct Shard {
     pub(super) scratch: RefCell<Vec<u8>>,
     pub(super) spare_pieces: RefCell<Vec<Vec<SharedBytes>>>,
     pub(super) spare_shares: RefCell<Vec<Box<ShardPart>>>,
-    pub(crate) parked_fetches: ParkedFetches,
+    pub(crate) parked_fetches: ParkedFetches<RoutedImage>,
     pub(crate) lingers: Lingers,
     pub(crate) traffic: TopicTraffic,
     pub(crate) request_memory: RequestMemory,
@@ -167,7 +161,7 @@ pub(crate) struct Shard {
     /// Places for those that make large answers, and for large requests other than produces and fetches.
     pub(crate) large_answers: Rc<Budget>,
     follower_kinds: &'static [CoordinatorKind],
-    followers: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
+    pub(super) followers: RefCell<BTreeMap<TopicPartition, Rc<dyn CoordinatorState>>>,
     /// Requests that write in a transaction, by transactional id.
     pub(crate) turns: Rc<Turns<String>>,
     pub(crate) produces: SlowProduces,
@@ -230,7 +224,7 @@ impl Shard {
             image: RefCell::default(),
             security_watch: SecurityWatch::default(),
             hosted: RefCell::default(),
-            hosted_changes: Cell::new(0),
+            hosted_changes: HostedChanges::default(),
             logs,
             cache,
             catalogue: OnceCell::new(),
@@ -240,7 +234,7 @@ impl Shard {
             scratch: RefCell::default(),
             spare_pieces: RefCell::default(),
             spare_shares: RefCell::default(),
-            parked_fetches: ParkedFetches::default(),
+            parked_fetches: ParkedFetches::new(),
             lingers: Lingers::new(node.config.fetch_linger),
             traffic: TopicTraffic::default(),
             request_memory: RequestMemory::new(&node.request_budgets, mailbox.shard()),
@@ -318,6 +312,11 @@ impl Shard {
         self.routes.placement().owner(id, self.is_internal(id))
     }
 
+    /// The image with the current owners, for a request that several shards work on.
+    pub(crate) fn routed(&self, image: Arc<MetadataImage>) -> RoutedImage {
+        RoutedImage::new(image, Arc::clone(&self.routes.placement()))
+    }
+
     /// As `owner_of`, for a caller that has looked the topic up.
     pub(crate) fn owner_in(&self, topic: &TopicImage, id: TopicPartition) -> usize {
         self.routes.placement().owner(id, topic.is_internal())
@@ -339,8 +338,9 @@ impl Shard {
 
     pub(super) fn change_hosted(
         &self,
+        id: TopicPartition,
     ) -> RefMut<'_, FxHashMap<TopicPartition, Rc<HostedPartition>>> {
-        self.hosted_changes.set(self.hosted_changes.get() + 1);
+        self.hosted_changes.note(id);
         self.hosted.borrow_mut()
     }
 
@@ -366,6 +366,12 @@ impl Shard {
     /// Every partition of this shard.
     pub(crate) fn all_hosted(&self) -> Vec<Rc<HostedPartition>> {
         self.hosted.borrow().values().cloned().collect()
+    }
+
+    /// The ids of all partitions of this shard. Unlike the partitions, they can be held across a yield
+    /// without preventing a handover.
+    pub(crate) fn hosted_ids(&self) -> Vec<TopicPartition> {
+        self.hosted.borrow().keys().copied().collect()
     }
 
     /// Why a partition of this shard is not here: closed, gone meanwhile, or its log could not be opened.
@@ -473,7 +479,7 @@ impl Shard {
     }
 
     /// Begins to serve a partition.
-    fn serve(
+    pub(super) fn serve(
         self: &Rc<Self>,
         id: TopicPartition,
         topic: &TopicImage,
@@ -506,11 +512,13 @@ impl Shard {
             Role::Leads | Role::Copies => Leader::new(epoch, start, log.log_end()),
         };
         producers.borrow_mut().set_limit(self.node.config.producer_ids_max);
+        // The settings may have changed while the log was being opened.
+        log.set_settings(topic.log);
         let name = format!("{}-{}", topic.name, id.partition).into();
         let tier = Tier::new(self.node.tiers(), recorded);
         let hosted = HostedPartition::new(name, leader, log, producers, tier, topic.flushing, role);
         let hosted = Rc::new(hosted);
-        self.change_hosted().insert(id, Rc::clone(&hosted));
+        self.change_hosted(id).insert(id, Rc::clone(&hosted));
         match role {
             Role::Leads => self.begin_state(&hosted, topic),
             Role::Follows => self.take_role(&hosted),
@@ -526,44 +534,19 @@ impl Shard {
         }
     }
 
-    /// Takes over what the cluster's controllers say, and is to each partition what they want.
-    pub(crate) fn obey(self: &Rc<Self>, image: Arc<MetadataImage>) {
-        self.set_settings(&image);
-        let before = self.image.replace(image);
-        self.all_hosted().iter().for_each(|hosted| self.take_role(hosted));
-        self.tell_of_topics(&before);
-        self.membership.changed.notify();
-    }
-
-    /// Tells coordinators if topics came, went or grew, though none of their partitions may be here.
-    fn tell_of_topics(self: &Rc<Self>, before: &MetadataImage) {
-        let (now, size) = (self.image(), |topic: &Arc<TopicImage>| (topic.id, topic.count()));
-        if now.by_id.len() != before.by_id.len()
-            || now.by_id.values().map(size).ne(before.by_id.values().map(size))
-        {
-            let followers: Vec<_> = self.followers.borrow().values().cloned().collect();
-            followers.into_iter().for_each(|follower| follower.on_topics(self));
-        }
-    }
-
-    /// Has every partition keep its records as its topic, or the broker, says now.
-    fn set_settings(&self, image: &MetadataImage) {
-        self.apply_dynamic_settings(image);
-        for hosted in self.hosted.borrow().values() {
-            if let Some(topic) = image.by_id.get(&hosted.id.topic_id) {
-                hosted.log.set_settings(topic.log);
-                hosted.set_flushing(topic.flushing);
-            }
-        }
-    }
-
     pub(crate) fn take_role(self: &Rc<Self>, hosted: &Rc<HostedPartition>) {
         let image = self.image();
         let topic = image.by_id.get(&hosted.id.topic_id).filter(|_| !image.brokers.is_empty());
         let Some(topic) = topic else { return };
         let Some(placed) = topic.placed(hosted.id.partition.0) else { return };
         let change = hosted.obey(self, self.node.id(), topic, placed, &image);
-        self.hosted_changes.set(self.hosted_changes.get() + u64::from(change != Change::None));
+        if change != Change::None {
+            self.hosted_changes.note(hosted.id);
+        }
+        match placed.leader == self.node.id() && hosted.role() != Role::Leads {
+            true => self.membership.not_leading.borrow_mut().insert(hosted.id),
+            false => self.membership.not_leading.borrow_mut().remove(&hosted.id),
+        };
         match change {
             Change::None => {}
             Change::Began => {
@@ -585,86 +568,6 @@ impl Shard {
         }
     }
 
-    /// Does this shard's part of a change of topics.
-    ///
-    /// # Errors
-    /// The disk's; of `Make`: nothing was made.
-    pub(crate) async fn change_topics(
-        self: &Rc<Self>,
-        step: TopicStep,
-        new: &BTreeSet<TopicPartition>,
-        image: Arc<MetadataImage>,
-        only_adds_topics: bool,
-    ) -> Result<(), StorageError> {
-        let is_here = |id: &TopicPartition| {
-            image.by_id.get(&id.topic_id).is_some_and(|topic| self.has(topic, *id))
-        };
-        let of_others = new.iter().copied().filter(|id| !is_here(id));
-        let new: Vec<TopicPartition> = new.iter().copied().filter(is_here).collect();
-        match step {
-            TopicStep::Make => {
-                let before = self.image();
-                let were_here = |id: TopicPartition| before.by_id.contains_key(&id.topic_id);
-                // This shard may have owned a returning partition when it left the broker.
-                self.logs.begin_anew(of_others.filter(|id| were_here(*id))).await?;
-                self.logs.make(&new, were_here).await
-            }
-            TopicStep::Unmake => {
-                self.logs.unmake(&new);
-                Ok(())
-            }
-            TopicStep::Adopt => self.adopt(image, &new, only_adds_topics).await,
-        }
-    }
-
-    /// Takes over a new image: serves partitions that are new, closes and removes those that are gone, and tells whoever
-    /// follows topics. Returns the first failure; everything else is done all the same.
-    async fn adopt(
-        self: &Rc<Self>,
-        image: Arc<MetadataImage>,
-        new: &[TopicPartition],
-        only_adds_topics: bool,
-    ) -> Result<(), StorageError> {
-        let mut result = Ok(());
-        let mut slice = Slice::begin();
-        for &id in new {
-            let topic = &image.by_id[&id.topic_id];
-            match self.logs.create(id, topic.log) {
-                Ok(log) => {
-                    self.serve(id, topic, log, ProducerState::default(), Recorded::default())
-                }
-                Err(error) => result = Err(error),
-            }
-            slice.rest().await;
-        }
-        if only_adds_topics {
-            self.parked_fetches.forget_all();
-            self.tell_of_topics(&self.image.replace(image));
-            return result;
-        }
-        self.set_settings(&image);
-        let is_gone = |id: TopicPartition| {
-            image.by_id.get(&id.topic_id).is_none_or(|topic| !self.has(topic, id))
-        };
-        let gone: Vec<_> =
-            self.hosted.borrow().values().filter(|hosted| is_gone(hosted.id)).cloned().collect();
-        let before = std::mem::replace(&mut *self.image.borrow_mut(), Arc::clone(&image));
-        self.parked_fetches.forget_all();
-        let some_went =
-            !gone.is_empty() || before.by_id.keys().any(|id| !image.by_id.contains_key(id));
-        self.tell_of_topics(&before);
-        for hosted in gone {
-            self.change_hosted().remove(&hosted.id);
-            result = self.remove_gone(&hosted).await.and(result);
-            slice.rest().await;
-        }
-        if some_went {
-            result = self.logs.remove_refused(is_gone).await.and(result);
-            result = self.logs.sync_removed().await.and(result);
-        }
-        result
-    }
-
     /// Removes a replica; `make_replica` follows. Returns false if the replica must stay as it is.
     ///
     /// # Errors
@@ -682,7 +585,7 @@ impl Shard {
         if !is_here || leads || !is_at_rest {
             return Ok(false);
         }
-        let hosted = self.change_hosted().remove(&id);
+        let hosted = self.change_hosted(id).remove(&id);
         self.membership.committed.borrow_mut().remove(&id);
         match hosted {
             Some(hosted) => self.remove_gone(&hosted).await?,
@@ -709,7 +612,7 @@ impl Shard {
     }
 
     /// Ends and removes a partition that nobody finds here any more.
-    async fn remove_gone(
+    pub(super) async fn remove_gone(
         self: &Rc<Self>,
         hosted: &Rc<HostedPartition>,
     ) -> Result<(), StorageError> {
@@ -812,7 +715,8 @@ impl Shard {
 
     /// Closes every partition; true if all of it is durable and need not be scanned.
     pub(crate) async fn close_all(self: &Rc<Self>) -> bool {
-        let closing = std::mem::take(&mut *self.change_hosted());
+        self.hosted_changes.note_all();
+        let closing = self.hosted.take();
         let queue = RefCell::new(closing.values().collect::<Vec<_>>());
         let all_closed = Cell::new(true);
         let closer = || async {
@@ -886,7 +790,7 @@ impl Shard {
         id: TopicPartition,
         body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
     ) -> T {
-        let _route = self.routes.enter(Traffic::Call).await;
+        let _route = self.routes.enter(Traffic::Call, Scope::Partition(id)).await;
         self.call(self.owner_of(id), body).await
     }
 

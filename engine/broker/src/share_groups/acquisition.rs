@@ -12,7 +12,7 @@ use crate::fetch::pending_requests::Token;
 use crate::observe::partition_log::with_remedy;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::{lookup, reads};
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::shared_partition::{Changed, Loading, SharedPartition};
 use crate::share_groups::batch_scan::{cut, find};
@@ -518,7 +518,8 @@ pub(crate) fn on_closed(shard: &Rc<Shard>, peer: SocketAddr) {
 
 /// Asks the shards that own the partitions, one after the other: what one gives is left for the next to give.
 pub(crate) async fn ask_owners(shard: &Rc<Shard>, mut ask: Ask) -> Vec<Given> {
-    let _route = shard.routes.enter(Traffic::Call).await;
+    let scope = Scope::Partitions(ask.partitions.iter().map(|(id, _)| *id).collect());
+    let _route = shard.routes.enter(Traffic::Call, scope).await;
     let mut given = Vec::new();
     let mut rest = std::mem::take(&mut ask.partitions);
     while let Some((first, _)) = rest.first() {

@@ -1,6 +1,11 @@
 //! The catalog: a broker's topics, group configuration, ACLs and users, stored twice in every log directory.
 
 use crate::StorageError;
+use crate::directory::catalog_change::{CatalogChange, Placed};
+use crate::directory::catalog_fields::{
+    indexes, list, number, put, put_settings, put_topic, record, settings, take, text, topic,
+    topic_id,
+};
 use model::limits::DISK_BLOCK_BYTES;
 use model::{Topic, TopicId, TopicName, TopicPartition, crc32c};
 use runtime::file::{File, OpenOptions};
@@ -37,7 +42,7 @@ pub struct Catalog {
     pub groups: BTreeMap<String, BTreeMap<String, String>>,
     /// Which partitions are here, of topics that other brokers have, too; of all others every partition is.
     pub here: BTreeMap<TopicId, BTreeSet<i32>>,
-    /// ACLs, SCRAM users and dynamic broker configuration, as encoded metadata records.
+    /// ACLs, SCRAM users and dynamic broker configuration, as metadata records to replay in order.
     pub secured: Arc<Vec<Vec<u8>>>,
 }
 
@@ -77,32 +82,34 @@ impl Catalog {
     /// Unreadable, or copies exist and all are damaged.
     pub async fn load_all(directories: &[&Path]) -> Result<LoadedCatalog, StorageError> {
         let (mut found, mut damaged) = (Vec::new(), Vec::new());
-        let (mut missing, mut is_split) = (0, false);
+        let (mut missing, mut needs_rewrite) = (0, false);
         for directory in directories {
-            let mut newest: Option<Self> = None;
+            let mut copies = Vec::new();
             for copy in Self::paths(&[directory]) {
                 match fs::read(&copy).await {
-                    Ok(bytes) => match Self::decode(&bytes) {
-                        Some(read) => {
-                            if newest
-                                .as_ref()
-                                .is_some_and(|first| first.generation != read.generation)
-                            {
-                                // A kill interrupted an append, so the first copy may not be durable yet.
-                                sync(&copy.with_extension("0")).await?;
-                                is_split = true;
-                            }
-                            let is_newer = |known: &Self| read.generation > known.generation;
-                            if newest.as_ref().is_none_or(is_newer) {
-                                newest = Some(read);
-                            }
-                        }
+                    Ok(bytes) => match Self::decode_with_tail(&bytes) {
+                        Some((read, tail)) => copies.push((read, tail, copy)),
                         None => damaged.push(copy),
                     },
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => missing += 1,
                     Err(error) => return Err(StorageError::of(&copy, "read", &error)),
                 }
             }
+            needs_rewrite |= copies.iter().any(|(_, tail, _)| *tail != Tail::Absent);
+            match &copies[..] {
+                // A crash tears only one copy, so an acknowledged change is corrupt.
+                [(_, Tail::Torn, _), (_, Tail::Torn, _)] => {
+                    damaged.extend(copies.drain(..).map(|(.., path)| path))
+                }
+                [(first, _, path), (read, ..)] if first.generation != read.generation => {
+                    // A kill interrupted an append, so the first copy may not be durable yet.
+                    sync(path).await?;
+                    needs_rewrite = true;
+                }
+                _ => {}
+            }
+            let newest =
+                copies.into_iter().rev().map(|(read, ..)| read).max_by_key(|read| read.generation);
             found.extend(newest);
         }
         if found.is_empty()
@@ -116,7 +123,7 @@ impl Catalog {
             });
         }
         let mut loaded = Self::merged(found);
-        loaded.is_behind |= !damaged.is_empty() || missing > 0 || is_split;
+        loaded.is_behind |= !damaged.is_empty() || missing > 0 || needs_rewrite;
         loaded.damaged = damaged;
         Ok(loaded)
     }
@@ -312,113 +319,139 @@ impl Catalog {
     /// Reads a copy's bytes; any bytes are allowed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (body, crc) = bytes.split_last_chunk::<4>()?;
-        if u32::from_be_bytes(*crc) != crc32c::checksum(body) {
-            return None;
-        }
-        let mut rest = body.strip_prefix(MAGIC)?;
-        let version = number(&mut rest)?;
-        if !(VERSION_MIN..=VERSION).contains(&version) {
-            return None;
-        }
-        let generation = u64::from_be_bytes(take(&mut rest, 8)?.try_into().ok()?);
-        let mut directories = Vec::new();
-        for _ in 0..number(&mut rest)? {
-            directories.push(TopicId(take(&mut rest, 16)?.try_into().ok()?));
-        }
-        let mut topics = Vec::new();
-        for _ in 0..number(&mut rest)? {
-            let id = TopicId(take(&mut rest, 16)?.try_into().ok()?);
-            let name = TopicName::new(&text(&mut rest)?)?;
-            let partitions = i32::try_from(number(&mut rest)?).ok()?;
-            topics.push(Topic { id, name, partitions, settings: settings(&mut rest)? });
-        }
-        let mut deleted = Vec::new();
-        for _ in 0..if version < 3 { 0 } else { number(&mut rest)? } {
-            deleted.push(TopicId(take(&mut rest, 16)?.try_into().ok()?));
-        }
-        let mut groups = BTreeMap::new();
-        for _ in 0..if version < 4 { 0 } else { number(&mut rest)? } {
-            groups.insert(text(&mut rest)?, settings(&mut rest)?);
-        }
-        let mut here = BTreeMap::new();
-        for _ in 0..if version < 5 { 0 } else { number(&mut rest)? } {
-            let id = TopicId(take(&mut rest, 16)?.try_into().ok()?);
-            let mut indexes = BTreeSet::new();
-            for _ in 0..number(&mut rest)? {
-                indexes.insert(i32::try_from(number(&mut rest)?).ok()?);
-            }
-            here.insert(id, indexes);
-        }
-        let mut secured = Vec::new();
-        for _ in 0..if version < 6 { 0 } else { number(&mut rest)? } {
-            let length = number(&mut rest)? as usize;
-            secured.push(take(&mut rest, length)?.to_vec());
-        }
-        // Whoever wrote it: a topic is there once, under a name of its own.
-        let ids: BTreeSet<TopicId> = topics.iter().map(|topic: &Topic| topic.id).collect();
-        let names: BTreeSet<&TopicName> = topics.iter().map(|topic| &topic.name).collect();
-        let are_once = ids.len() == topics.len() && names.len() == topics.len();
-        let is_whole = rest.is_empty() && are_once;
-        is_whole.then_some(Self {
-            generation,
-            directories,
-            topics,
-            deleted,
-            groups,
-            here,
-            secured: Arc::new(secured),
-        })
+        Self::decode_with_tail(bytes)
+            .filter(|(_, tail)| *tail != Tail::Torn)
+            .map(|(catalog, _)| catalog)
     }
+
+    /// Reads a copy with its appended changes. A torn change is left out, unless a whole one follows.
+    fn decode_with_tail(bytes: &[u8]) -> Option<(Self, Tail)> {
+        let mut rest = bytes;
+        let mut catalog = Self::decode_base(&mut rest)?;
+        if crc32c::checksum(&bytes[..bytes.len() - rest.len()]) != number(&mut rest)? {
+            return None;
+        }
+        let (mut changes, mut tail) = (Vec::new(), Tail::Absent);
+        while !rest.is_empty() {
+            let expected = catalog.generation.checked_add(changes.len() as u64 + 1)?;
+            match CatalogChange::decode(rest) {
+                Some((change, generation, behind)) if generation == expected => {
+                    changes.push(change);
+                    (rest, tail) = (behind, Tail::Whole);
+                }
+                _ if (0..rest.len()).any(|at| CatalogChange::decode(&rest[at..]).is_some()) => {
+                    return None;
+                }
+                _ => (rest, tail) = (&[], Tail::Torn),
+            }
+        }
+        catalog.apply(changes);
+        let ids: BTreeSet<TopicId> = catalog.topics.iter().map(|topic| topic.id).collect();
+        let names: BTreeSet<&TopicName> = catalog.topics.iter().map(|topic| &topic.name).collect();
+        let are_unique = ids.len() == catalog.topics.len() && names.len() == ids.len();
+        are_unique.then_some((catalog, tail))
+    }
+
+    fn decode_base(rest: &mut &[u8]) -> Option<Self> {
+        *rest = rest.strip_prefix(MAGIC)?;
+        let version = number(rest).filter(|version| (VERSION_MIN..=VERSION).contains(version))?;
+        let generation = u64::from_be_bytes(take(rest, 8)?.try_into().ok()?);
+        let (directories, topics) = (list(rest, topic_id)?, list(rest, topic)?);
+        let mut catalog = Self { generation, directories, topics, ..Self::default() };
+        if version >= VERSION_WITHOUT_GROUPS {
+            catalog.deleted = list(rest, topic_id)?;
+        }
+        if version >= VERSION_OF_ONE_NODE {
+            catalog.groups = list(rest, |rest| Some((text(rest)?, settings(rest)?)))?;
+        }
+        if version >= VERSION_WITHOUT_RIGHTS {
+            catalog.here = list(rest, |rest| Some((topic_id(rest)?, indexes(rest)?)))?;
+        }
+        if version >= VERSION {
+            catalog.secured = Arc::new(list(rest, record)?);
+        }
+        Some(catalog)
+    }
+
+    /// Applies changes in their order. Each is one generation.
+    pub(super) fn apply(&mut self, changes: Vec<CatalogChange>) {
+        if changes.is_empty() {
+            return;
+        }
+        let mut positions: BTreeMap<TopicId, usize> =
+            self.topics.iter().map(|topic| topic.id).zip(0..).collect();
+        for change in changes {
+            self.generation += 1;
+            if change.forgets_deleted {
+                self.deleted.clear();
+            }
+            for id in change.deleted {
+                positions.remove(&id);
+                self.here.remove(&id);
+                self.deleted.push(id);
+            }
+            for topic in change.topics {
+                match *positions.entry(topic.id).or_insert(self.topics.len()) {
+                    at if at < self.topics.len() => self.topics[at] = topic,
+                    _ => self.topics.push(topic),
+                }
+            }
+            for Placed { topic_id, added, removed } in change.placed {
+                let here = self.here.entry(topic_id).or_default();
+                here.extend(added);
+                removed.iter().for_each(|index| _ = here.remove(index));
+            }
+            for (id, settings) in change.groups {
+                match settings.is_empty() {
+                    true => self.groups.remove(&id),
+                    false => self.groups.insert(id, settings),
+                };
+            }
+            if !change.records.is_empty() {
+                Arc::make_mut(&mut self.secured).extend(change.records);
+            }
+        }
+        let mut at = 0..;
+        self.topics.retain(|topic| positions.get(&topic.id).copied() == at.next());
+        self.deleted.sort_unstable();
+        self.deleted.dedup();
+        assert_eq!(self.topics.len(), positions.len(), "each topic that remains is listed once");
+    }
+
+    /// The change that leads to `next`, if it differs only in its topics and their local partitions.
+    pub(super) fn change_to(&self, next: &Self) -> Option<CatalogChange> {
+        assert_eq!(next.generation, self.generation + 1, "a change is one generation");
+        assert!(next.deleted.is_sorted(), "the deleted topics can be searched");
+        let mut known: BTreeMap<TopicId, &Topic> =
+            self.topics.iter().map(|one| (one.id, one)).collect();
+        let topics = next.topics.iter().filter(|topic| known.remove(&topic.id) != Some(topic));
+        let mut change = CatalogChange { topics: topics.cloned().collect(), ..Default::default() };
+        change.deleted.extend(known.keys());
+        change.forgets_deleted =
+            self.deleted.iter().any(|id| next.deleted.binary_search(id).is_err());
+        for (id, here) in next.here.iter().filter(|(id, here)| self.here.get(id) != Some(here)) {
+            let before = self.here.get(id).cloned().unwrap_or_default();
+            let [added, removed] = [here - &before, &before - here].map(Vec::from_iter);
+            change.placed.push(Placed { topic_id: *id, added, removed });
+        }
+        let mut result = self.clone();
+        result.apply(vec![change.clone()]);
+        (result == *next).then_some(change)
+    }
+}
+
+/// What follows the checksum of a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tail {
+    Absent,
+    Whole,
+    Torn,
 }
 
 async fn sync(path: &Path) -> Result<(), StorageError> {
     assert!(path.file_stem().is_some_and(|stem| stem == "catalog"), "the file is a copy of it");
     let failed = |error| StorageError::of(path, "sync", &error);
     File::open(path, OpenOptions::default()).map_err(failed)?.sync(false).await.map_err(failed)
-}
-
-fn put(out: &mut Vec<u8>, text: &str) -> Option<()> {
-    out.extend_from_slice(&u16::try_from(text.len()).ok()?.to_be_bytes());
-    out.extend_from_slice(text.as_bytes());
-    Some(())
-}
-
-fn put_settings(out: &mut Vec<u8>, settings: &BTreeMap<String, String>) -> Option<()> {
-    out.extend_from_slice(&(settings.len() as u32).to_be_bytes());
-    settings.iter().try_for_each(|(name, value)| put(out, name).and_then(|()| put(out, value)))
-}
-
-/// Encodes one topic. Returns `None` if a text is too long.
-pub(super) fn put_topic(out: &mut Vec<u8>, topic: &Topic) -> Option<()> {
-    out.extend_from_slice(&topic.id.0);
-    put(out, &topic.name)?;
-    out.extend_from_slice(&topic.partitions.to_be_bytes());
-    put_settings(out, &topic.settings)
-}
-
-/// So many bytes off the front.
-fn take<'a>(rest: &mut &'a [u8], len: usize) -> Option<&'a [u8]> {
-    let (taken, tail) = rest.split_at_checked(len)?;
-    *rest = tail;
-    Some(taken)
-}
-
-fn number(rest: &mut &[u8]) -> Option<u32> {
-    Some(u32::from_be_bytes(take(rest, 4)?.try_into().ok()?))
-}
-
-fn text(rest: &mut &[u8]) -> Option<String> {
-    let len = u16::from_be_bytes(take(rest, 2)?.try_into().ok()?);
-    String::from_utf8(take(rest, usize::from(len))?.to_vec()).ok()
-}
-
-fn settings(rest: &mut &[u8]) -> Option<BTreeMap<String, String>> {
-    let mut settings = BTreeMap::new();
-    for _ in 0..number(rest)? {
-        settings.insert(text(rest)?, text(rest)?);
-    }
-    Some(settings)
 }
 
 #[cfg(test)]

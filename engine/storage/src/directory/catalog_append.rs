@@ -1,94 +1,53 @@
-//! Adds topics to the catalog's files in place, so that the bytes written do not depend on the
-//! number of existing topics. The files end up exactly as `Catalog::store` would write them.
+//! Appends a change to the catalog's files, so that the bytes written do not depend on the size of the
+//! catalog.
 //!
 //! Invariant: every copy is durable and equal before an append, and only one is written at a time.
-//! A crash can therefore tear one copy, which fails its checksum, while the others are whole.
+//! A crash can therefore tear one copy, while the others are whole.
 
-use crate::directory::catalog::{Catalog, put_topic};
-use model::{Topic, crc32c};
+use crate::directory::catalog::Catalog;
+use runtime::file::{File, OpenOptions};
 use runtime::fs;
-use std::ops::Range;
 use std::path::Path;
-
-/// The position of the generation in the file.
-const GENERATION: Range<usize> = 12..20;
-const CHECKSUM_BYTES: usize = 4;
-
-/// The bytes of a catalog, and the position of its topics in them.
-pub(super) struct EncodedCatalog {
-    bytes: Vec<u8>,
-    /// The number of topics is in the four bytes before this range.
-    topics: Range<usize>,
-}
 
 /// An append that failed. The caller must store the whole catalog instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NotAppended {
-    /// No copy has the new topics.
+    /// No copy has the change.
     Unchanged,
-    /// A copy may have the new topics.
+    /// A copy may have the change.
     Partial,
 }
 
-impl EncodedCatalog {
-    pub(super) fn of(catalog: &Catalog) -> Option<Self> {
-        let (bytes, topics) = (catalog.encode()?, encode_topics(&catalog.topics)?);
-        let start = GENERATION.end + 4 + 16 * catalog.directories.len() + 4;
-        assert_eq!(bytes[GENERATION], catalog.generation.to_be_bytes(), "the layout is known");
-        assert!(bytes[start..].starts_with(&topics), "the topics follow the directories");
-        Some(Self { bytes, topics: start..start + topics.len() })
-    }
-
-    /// The next generation of `catalog`, which `self` encodes, with these topics added.
-    pub(super) fn with(&self, catalog: &Catalog, topics: &[Topic]) -> Option<Self> {
-        assert_eq!(self.bytes[GENERATION], catalog.generation.to_be_bytes(), "it is current");
-        let (added, Range { start, end }) = (encode_topics(topics)?, self.topics.clone());
-        let mut bytes = [&self.bytes[..end], &added, &self.bytes[end..]].concat();
-        let count = (catalog.topics.len() + topics.len()) as u32;
-        bytes[GENERATION].copy_from_slice(&(catalog.generation + 1).to_be_bytes());
-        bytes[start - 4..start].copy_from_slice(&count.to_be_bytes());
-        let (body, checksum) = bytes.split_last_chunk_mut::<CHECKSUM_BYTES>()?;
-        *checksum = crc32c::checksum(body).to_be_bytes();
-        Some(Self { bytes, topics: start..end + added.len() })
-    }
-
-    /// Changes every copy in these directories from `self` to `next`, durably.
-    pub(super) async fn append(&self, next: &Self, dirs: &[&Path]) -> Result<(), NotAppended> {
-        assert_eq!(self.topics.start, next.topics.start, "only topics were added");
-        assert!(self.topics.end < next.topics.end, "at least one topic was added");
-        let paths = Catalog::paths(dirs);
-        for path in &paths {
-            if !fs::read(path).await.is_ok_and(|found| found == self.bytes) {
-                return Err(NotAppended::Unchanged);
-            }
-        }
-        let write = async |path: &Path, to: &Self| {
-            let changed = [self.topics.end..to.bytes.len(), 0..self.topics.start];
-            fs::patch(path, &to.bytes, &changed).await
+/// Appends an encoded change to every copy in these directories, which have `length` bytes.
+pub(super) async fn append(dirs: &[&Path], length: u64, change: &[u8]) -> Result<(), NotAppended> {
+    let paths = Catalog::paths(dirs);
+    assert!(paths.len() >= 2, "another copy outlasts a torn write");
+    assert!(length > 0 && !change.is_empty(), "a change follows a whole catalog");
+    for (number, path) in paths.iter().enumerate() {
+        let written = match fs::append_at(path, length, change).await {
+            Ok(true) => continue,
+            Ok(false) => &paths[..number],
+            Err(_) => &paths[..=number],
         };
-        for (number, path) in paths.iter().enumerate() {
-            if write(path, next).await.is_err() {
-                // The torn copy is restored first, so that no two copies are torn at once.
-                for path in paths[..=number].iter().rev() {
-                    write(path, self).await.map_err(|_| NotAppended::Partial)?;
-                }
-                return Err(NotAppended::Unchanged);
-            }
+        // The torn copy is restored first, so that no two copies are torn at once.
+        for path in written.iter().rev() {
+            truncate(path, length).await.map_err(|_| NotAppended::Partial)?;
         }
-        Ok(())
+        return Err(NotAppended::Unchanged);
     }
+    Ok(())
 }
 
-fn encode_topics(topics: &[Topic]) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    topics.iter().try_for_each(|topic| put_topic(&mut bytes, topic))?;
-    Some(bytes)
+async fn truncate(path: &Path, length: u64) -> std::io::Result<()> {
+    let file = File::open(path, OpenOptions { write: true, ..OpenOptions::default() })?;
+    file.set_len(length.min(file.len()?))?;
+    file.sync(false).await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{TopicId, TopicName};
+    use model::{Topic, TopicId, TopicName};
     use runtime::simulated::{Disk, Fault, Simulation, Verb};
     use runtime::{Io, Runtime};
 
@@ -122,11 +81,13 @@ mod tests {
         disk
     }
 
+    fn change(count: u8) -> Vec<u8> {
+        catalog(count - 1).change_to(&catalog(count)).unwrap().encode(count.into()).unwrap()
+    }
+
     async fn append() -> Result<(), NotAppended> {
-        let encoded = EncodedCatalog::of(&catalog(30)).unwrap();
-        let next = encoded.with(&catalog(30), &catalog(31).topics[30..]).unwrap();
-        assert_eq!(Some(&next.bytes), catalog(31).encode().as_ref());
-        encoded.append(&next, &[Path::new("/a")]).await
+        let length = catalog(30).encode().unwrap().len() as u64;
+        super::append(&[Path::new("/a")], length, &change(31)).await
     }
 
     fn load(disk: &Disk) -> Catalog {
@@ -156,11 +117,16 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_or_a_corrupt_copy_leaves_the_catalog_unchanged() {
-        for case in 0..5 {
+    fn a_full_disk_or_a_truncated_copy_leaves_the_catalog_unchanged() {
+        for case in 0..3 {
             let disk = stored();
             match case {
-                4 => disk.flip_bit(Path::new("/a/catalog.1"), 100, 0),
+                2 => {
+                    _ = run(
+                        Simulation::new(disk.clone(), 1),
+                        fs::replace(Path::new("/a/catalog.1"), b"short"),
+                    )
+                }
                 after => {
                     let path = "catalog".to_owned();
                     disk.add_fault(Fault { verb: Verb::Write, path, after, times: 1, errno: 28 });
@@ -171,5 +137,28 @@ mod tests {
             disk.power_cut(case);
             assert!(load(&disk) == catalog(30), "case {case}");
         }
+    }
+
+    #[test]
+    fn corruption_of_an_acknowledged_change_is_not_taken_for_a_torn_one() {
+        let bytes = [catalog(30).encode().unwrap(), change(31), change(32)].concat();
+        let (first, last) = (bytes.len() - change(32).len() - 9, bytes.len() - 9);
+        for (flips, expected) in [
+            ([last, 0], Some(31)),
+            ([first, 0], None),
+            ([last, last], None),
+            ([first, last], Some(31)),
+        ] {
+            let loaded = run(Simulation::new(stored(), 1), async {
+                for (path, at) in Catalog::paths(&[Path::new("/a")]).iter().zip(flips) {
+                    let mut corrupt = bytes.clone();
+                    corrupt[at] ^= 1;
+                    fs::replace(path, &corrupt).await.unwrap();
+                }
+                Catalog::load(&[Path::new("/a")]).await.ok()
+            });
+            assert!(loaded.unwrap() == expected.map(catalog), "{flips:?}");
+        }
+        assert!(Catalog::decode(&bytes) == Some(catalog(32)));
     }
 }

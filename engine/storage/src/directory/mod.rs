@@ -4,6 +4,8 @@
 
 pub mod catalog;
 mod catalog_append;
+pub mod catalog_change;
+mod catalog_fields;
 pub mod data_dir;
 pub mod data_dirs;
 pub mod high_watermarks;

@@ -5,7 +5,8 @@
 
 use crate::StorageError;
 use crate::directory::catalog::Catalog;
-use crate::directory::catalog_append::{EncodedCatalog, NotAppended};
+use crate::directory::catalog_append::{self, NotAppended};
+use crate::directory::catalog_change::CatalogChange;
 use crate::directory::log_dir::LogDir;
 use crate::directory::reserve::with_reserve;
 use model::{Topic, TopicPartition};
@@ -15,17 +16,39 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// A catalog with fewer topics fits a disk block or two, so it is always replaced as a whole.
-const APPEND_FROM_TOPICS: usize = 64;
+/// A smaller catalog is replaced as a whole, which older releases can read after a crash too.
+const APPEND_FROM_BYTES: u64 = 8 * 1024;
+/// The files are rewritten once their changes exceed this size, and twice that of the catalog.
+const REWRITE_FROM_BYTES: u64 = 1024 * 1024;
 
-/// A change that is on its way.
+/// The local partitions that a change adds and removes.
+#[derive(Debug, Default)]
+pub struct PartitionChanges {
+    /// The partitions that did not exist before.
+    pub new: BTreeSet<TopicPartition>,
+    /// The partitions that no longer exist.
+    pub gone: BTreeSet<TopicPartition>,
+}
+
+/// A change that is being applied.
 #[derive(Debug)]
 pub struct TopicChange {
-    /// All topics, afterwards.
+    /// The catalog after the change.
     pub catalog: Catalog,
-    /// Partitions that there were not before.
-    pub new: BTreeSet<TopicPartition>,
+    /// What it means for the shards.
+    pub partitions: Arc<PartitionChanges>,
 }
+
+/// The sizes of the catalog's files.
+#[derive(Clone, Copy)]
+struct Sizes {
+    /// When they were last rewritten.
+    base: u64,
+    now: u64,
+}
+
+/// Returns records with the same result and without those that later ones undo.
+pub type Condense = fn(&[Vec<u8>]) -> Vec<Vec<u8>>;
 
 /// What a shard does with a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,106 +70,96 @@ pub enum NotChanged<E> {
     Disk(StorageError),
 }
 
-/// The catalog of a running node. One change at a time: the caller's to see to.
+/// The catalog of a running node. The caller ensures that there is one change at a time.
 pub struct CatalogStore {
+    /// The catalog without `appended`.
     catalog: RefCell<Catalog>,
+    /// The changes that are durable, and that nothing has needed in `catalog` yet.
+    appended: RefCell<Vec<CatalogChange>>,
     /// All directories that may hold partitions were there at the start.
     is_complete: bool,
     /// Every directory in use holds a copy of it, so that partitions may be made there.
     is_everywhere: Cell<bool>,
     /// Nothing is left anywhere of the topics known as deleted.
     is_swept: Cell<bool>,
-    /// Whether this process has stored the current catalog, so that all its copies are durable.
-    is_durable: Cell<bool>,
-    /// The bytes of the current catalog, kept from one append to the next.
-    encoded: Cell<Option<EncodedCatalog>>,
+    /// They are known if this process has stored the current catalog, so that all copies are durable.
+    sizes: Cell<Option<Sizes>>,
+    /// A catalog of at least this size gets its changes appended.
+    pub append_from_bytes: u64,
+    /// Shortens `Catalog::secured` after changes have added to it.
+    pub condense: Condense,
 }
 
 impl CatalogStore {
     /// Goes on with the catalog that a start found.
     pub(crate) fn new(catalog: Catalog, is_complete: bool, is_everywhere: bool) -> Self {
-        let is_swept = Cell::new(catalog.deleted.is_empty());
-        let is_everywhere = Cell::new(is_everywhere);
         Self {
+            is_swept: Cell::new(catalog.deleted.is_empty()),
             catalog: RefCell::new(catalog),
+            appended: RefCell::default(),
             is_complete,
-            is_everywhere,
-            is_swept,
-            is_durable: Cell::new(false),
-            encoded: Cell::new(None),
+            is_everywhere: Cell::new(is_everywhere),
+            sizes: Cell::new(None),
+            append_from_bytes: APPEND_FROM_BYTES,
+            condense: <[_]>::to_vec,
         }
     }
 
     /// A copy of the current catalog.
     pub fn snapshot(&self) -> Catalog {
-        self.catalog.borrow().clone()
+        let mut catalog = self.catalog.borrow_mut();
+        self.fold(&mut catalog, self.appended.take());
+        catalog.clone()
     }
 
-    /// Whether `append` may be used in place of `change`.
-    pub fn can_append(&self) -> bool {
-        let is_large = self.catalog.borrow().topics.len() >= APPEND_FROM_TOPICS;
-        is_large && self.is_durable.get() && self.is_everywhere.get()
+    fn fold(&self, catalog: &mut Catalog, changes: Vec<CatalogChange>) {
+        let has_records = changes.iter().any(|change| !change.records.is_empty());
+        catalog.apply(changes);
+        if has_records {
+            catalog.secured = Arc::new((self.condense)(&catalog.secured));
+        }
     }
 
-    /// Adds topics with unused names and ids as `change` would, without work for each existing topic.
+    /// Rewrites files that have appended changes, so that older releases can read them.
     ///
     /// # Errors
-    /// The topics were not added.
-    pub async fn append(
+    /// The files still have every change.
+    pub async fn compact(&self, homes: &[Rc<LogDir>]) -> Result<(), StorageError> {
+        match self.sizes.get().is_some_and(|sizes| sizes.now > sizes.base) {
+            true => self.rewrite(self.snapshot(), homes, &Cell::new(false)).await,
+            false => Ok(()),
+        }
+    }
+
+    /// Applies a change on all shards, at a cost that does not depend on the size of the catalog.
+    /// `homes` are the log directories, and `on_shard` performs a step on a shard. The inner error means
+    /// that the change is durable, and that a shard could not apply all of it.
+    ///
+    /// # Errors
+    /// Nothing was changed.
+    pub async fn apply(
         &self,
-        topics: &[Topic],
+        (mut change, partitions): (CatalogChange, &PartitionChanges),
         homes: &[Rc<LogDir>],
         shards: usize,
         on_shard: impl AsyncFn(usize, TopicStep) -> Result<(), StorageError>,
     ) -> Result<Result<(), StorageError>, StorageError> {
-        assert!(self.can_append(), "an append needs durable copies");
-        let may_be_stored = Cell::new(false);
-        let stored = async {
-            for shard in 0..shards {
-                on_shard(shard, TopicStep::Make).await?;
-            }
-            self.store_appended(topics, homes, &may_be_stored).await
-        };
-        if let Err(error) = stored.await {
-            self.is_durable.set(false);
-            for shard in (0..shards).filter(|_| !may_be_stored.get()) {
-                let _ = on_shard(shard, TopicStep::Unmake).await;
-            }
-            return Err(error);
-        }
-        add_topics(&mut self.catalog.borrow_mut(), topics);
-        let mut result = Ok(());
-        for shard in 0..shards {
-            result = on_shard(shard, TopicStep::Adopt).await.and(result);
-        }
-        Ok(result)
-    }
-
-    async fn store_appended(
-        &self,
-        topics: &[Topic],
-        homes: &[Rc<LogDir>],
-        may_be_stored: &Cell<bool>,
-    ) -> Result<(), StorageError> {
-        let online = homes.iter().filter(|home| !home.health().is_offline());
-        let dirs: Vec<&Path> = online.map(|home| home.path()).collect();
-        let current = self.encoded.take().or_else(|| EncodedCatalog::of(&self.catalog.borrow()));
-        let next = current.as_ref().and_then(|one| one.with(&self.catalog.borrow(), topics));
-        if let Some((current, next)) = current.zip(next).filter(|_| !dirs.is_empty()) {
-            let Err(failure) = current.append(&next, &dirs).await else {
-                self.encoded.set(Some(next));
+        assert!(!change.forgets_deleted, "only the store knows what the directories hold");
+        assert_ne!(change, CatalogChange::default(), "each generation changes something");
+        change.forgets_deleted = self.is_swept.get();
+        let store = async |is_stored: &Cell<bool>| {
+            if self.append(&change, homes, is_stored).await {
+                self.appended.borrow_mut().push(change);
                 return Ok(());
-            };
-            may_be_stored.set(failure == NotAppended::Partial);
-        }
-        // Replacing the files repairs a corrupt copy, and takes a failed directory offline.
-        let mut catalog = self.snapshot();
-        add_topics(&mut catalog, topics);
-        store_everywhere(&catalog, homes, may_be_stored).await
+            }
+            let mut catalog = self.snapshot();
+            self.fold(&mut catalog, vec![change]);
+            self.rewrite(catalog, homes, is_stored).await
+        };
+        self.commit((store, partitions), homes, shards, on_shard).await
     }
 
-    /// Changes the topics on all shards. `homes` are the data directories; `on_shard` does a step on a shard.
-    /// The answer is `Err(error)` inside if the change is made and stays, and a shard could not do all of it.
+    /// As `apply`, for any change of the whole catalog.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -157,7 +170,7 @@ impl CatalogStore {
         shards: usize,
         on_shard: impl AsyncFn(usize, TopicStep, &Arc<TopicChange>) -> Result<(), StorageError>,
     ) -> Result<Result<(), StorageError>, NotChanged<E>> {
-        let before = self.catalog.borrow().clone();
+        let before = self.snapshot();
         let mut catalog = before.clone();
         change(&mut catalog).map_err(NotChanged::Refused)?;
         if catalog == before {
@@ -173,64 +186,121 @@ impl CatalogStore {
         catalog.deleted.sort_unstable();
         catalog.deleted.dedup();
         catalog.forget_placement();
-        let known: BTreeSet<_> = before.ids().collect();
-        let new: BTreeSet<_> = catalog.ids().filter(|id| !known.contains(id)).collect();
+        let (known, now): (BTreeSet<_>, BTreeSet<_>) =
+            (before.ids().collect(), catalog.ids().collect());
+        let partitions = Arc::new(PartitionChanges { new: &now - &known, gone: &known - &now });
         assert_eq!(catalog.generation, before.generation + 1, "each change is one generation");
         assert!(catalog.deleted.is_sorted(), "as it is searched");
         let is_deleted = |topic: &Topic| catalog.deleted.binary_search(&topic.id).is_ok();
         assert!(!catalog.topics.iter().any(is_deleted), "a topic is there or deleted");
-        let change = Arc::new(TopicChange { catalog, new });
+        let change = Arc::new(TopicChange { catalog, partitions });
+        let store = async |is_stored: &Cell<bool>| {
+            let catalog = change.catalog.clone();
+            if let Some(delta) = before.change_to(&catalog)
+                && self.append(&delta, homes, is_stored).await
+            {
+                self.catalog.replace(catalog);
+                return Ok(());
+            }
+            self.rewrite(catalog, homes, is_stored).await
+        };
+        let on_shard = async |to, step| on_shard(to, step, &change).await;
+        let committed = self.commit((store, &change.partitions), homes, shards, on_shard).await;
+        committed.map_err(NotChanged::Disk)
+    }
+
+    /// `store` makes the change durable. It sets its argument once a copy may have the change.
+    async fn commit(
+        &self,
+        (store, change): (
+            impl AsyncFnOnce(&Cell<bool>) -> Result<(), StorageError>,
+            &PartitionChanges,
+        ),
+        homes: &[Rc<LogDir>],
+        shards: usize,
+        on_shard: impl AsyncFn(usize, TopicStep) -> Result<(), StorageError>,
+    ) -> Result<Result<(), StorageError>, StorageError> {
+        assert!(change.new.is_disjoint(&change.gone), "a partition comes or goes");
         let is_stored = Cell::new(false);
-        let made = self.make_and_store(&change, homes, shards, &on_shard, &is_stored).await;
-        self.is_durable.set(made.is_ok());
-        self.encoded.set(None);
-        if let Err(error) = made {
+        let made = async {
+            if !change.new.is_empty() {
+                // A directory with partitions and no catalog is refused. The start could not store it.
+                if !self.is_everywhere.get() {
+                    self.rewrite(self.snapshot(), homes, &Cell::new(false)).await?;
+                }
+                for shard in 0..shards {
+                    on_shard(shard, TopicStep::Make).await?;
+                }
+            }
+            store(&is_stored).await
+        };
+        if let Err(error) = made.await {
             // Once a copy of the catalog may have been replaced, the next start may know the topics.
             if !change.new.is_empty() && !is_stored.get() {
                 for shard in 0..shards {
-                    let _ = on_shard(shard, TopicStep::Unmake, &change).await;
+                    let _ = on_shard(shard, TopicStep::Unmake).await;
                 }
             }
-            return Err(NotChanged::Disk(error));
+            return Err(error);
         }
-        *self.catalog.borrow_mut() = change.catalog.clone();
         self.is_swept.set(false);
         let mut result = Ok(());
         for shard in 0..shards {
-            result = on_shard(shard, TopicStep::Adopt, &change).await.and(result);
+            result = on_shard(shard, TopicStep::Adopt).await.and(result);
         }
         let all_there = self.is_complete && homes.iter().all(|home| !home.health().is_offline());
         self.is_swept.set(result.is_ok() && all_there);
         Ok(result)
     }
 
-    async fn make_and_store(
+    /// Returns false if the catalog must be rewritten instead. That also repairs a truncated copy, and
+    /// takes a failed directory offline.
+    async fn append(
         &self,
-        change: &Arc<TopicChange>,
+        change: &CatalogChange,
         homes: &[Rc<LogDir>],
-        shards: usize,
-        on_shard: &impl AsyncFn(usize, TopicStep, &Arc<TopicChange>) -> Result<(), StorageError>,
+        is_stored: &Cell<bool>,
+    ) -> bool {
+        let online = homes.iter().filter(|home| !home.health().is_offline());
+        let dirs: Vec<&Path> = online.map(|home| home.path()).collect();
+        let generation = self.catalog.borrow().generation + self.appended.borrow().len() as u64 + 1;
+        let Some((Sizes { base, now }, bytes)) = self.sizes.get().zip(change.encode(generation))
+        else {
+            return false;
+        };
+        assert!(
+            base <= now && self.is_everywhere.get(),
+            "every copy is a rewrite with its appends"
+        );
+        let next = now + bytes.len() as u64;
+        if dirs.is_empty()
+            || base < self.append_from_bytes
+            || next - base > REWRITE_FROM_BYTES.max(2 * base)
+        {
+            return false;
+        }
+        let appended = catalog_append::append(&dirs, now, &bytes).await;
+        self.sizes.set(appended.is_ok().then_some(Sizes { base, now: next }));
+        is_stored.set(appended != Err(NotAppended::Unchanged));
+        appended.is_ok()
+    }
+
+    async fn rewrite(
+        &self,
+        catalog: Catalog,
+        homes: &[Rc<LogDir>],
         is_stored: &Cell<bool>,
     ) -> Result<(), StorageError> {
-        if !change.new.is_empty() {
-            // A directory with partitions and no catalog is refused. The start could not store it.
-            if !self.is_everywhere.get() {
-                let before = self.catalog.borrow().clone();
-                store_everywhere(&before, homes, &Cell::new(false)).await?;
-                self.is_everywhere.set(true);
-            }
-            for shard in 0..shards {
-                on_shard(shard, TopicStep::Make, change).await?;
-            }
-        }
-        store_everywhere(&change.catalog, homes, is_stored).await
+        assert!(self.appended.borrow().is_empty(), "the catalog has all appended changes");
+        assert!(catalog.generation >= self.catalog.borrow().generation, "generations only grow");
+        self.sizes.set(None);
+        store_everywhere(&catalog, homes, is_stored).await?;
+        let bytes = catalog.encode().map(|bytes| bytes.len() as u64);
+        self.sizes.set(bytes.map(|bytes| Sizes { base: bytes, now: bytes }));
+        self.is_everywhere.set(true);
+        self.catalog.replace(catalog);
+        Ok(())
     }
-}
-
-fn add_topics(catalog: &mut Catalog, topics: &[Topic]) {
-    assert!(!topics.is_empty(), "each generation changes something");
-    catalog.topics.extend_from_slice(topics);
-    catalog.generation += 1;
 }
 
 /// Stores the catalog in all directories in use. One is enough: another that fails holds an older one, and is offline.

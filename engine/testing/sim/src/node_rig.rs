@@ -335,7 +335,8 @@ impl Life {
         let machine = &self.machine;
         let (journal_bytes, read_bytes_max) = machine.journal_sizes(self.seed);
         let mut found = find_within(&self.dirs(), BrokerId(1), read_bytes_max).await?;
-        let (is_complete, store) = (found.is_complete(), found.catalog_store());
+        let (is_complete, mut store) = (found.is_complete(), found.catalog_store());
+        store.append_from_bytes *= self.seed % 2;
         found.warnings.iter().for_each(|text| println!("    {text}"));
         let catalog = std::mem::take(&mut found.catalog);
         let (dirs, recovery) = found.split();
@@ -722,7 +723,8 @@ impl Life {
         let on_shard = async |shard: usize, step: TopicStep, change: &Arc<TopicChange>| {
             let manager = &node.managers[shard];
             let own = |id: &&TopicPartition| owner(**id, self.shards) == shard;
-            let new: Vec<TopicPartition> = change.new.iter().filter(own).copied().collect();
+            let new: Vec<TopicPartition> =
+                change.partitions.new.iter().filter(own).copied().collect();
             match step {
                 TopicStep::Make => manager.make(&new, |_| false).await,
                 TopicStep::Unmake => {

@@ -8,6 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use wire::ApiKey;
 use wire::fetch::{FetchAsk, FetchLimits, put_request, read_response};
+use wire::messages::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
+};
 
 const PRODUCERS: i32 = 8;
 const PARTITIONS: i32 = 2 * PRODUCERS;
@@ -108,6 +111,56 @@ fn a_saturating_load_spreads_over_all_shards_without_an_error_a_reordering_or_a_
         });
         assert_eq!((error, end), (ErrorCode::None, ends[partition as usize / 2]));
     }
+}
+
+#[test]
+fn a_backlog_of_slow_requests_and_an_offline_partition_do_not_keep_others_from_moving() {
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let shards = ["--weir.shards", "4", "--weir.shards.active.min", "1"];
+    let mut broker = Broker::start(&[&shards[..], &["--weir.metrics.listen", &metrics]].concat());
+    broker.client().create("broken", 4);
+    std::fs::remove_dir_all(broker.dir.path().join("partitions")).unwrap();
+    broker.kill_and_start_again();
+    let config =
+        CreatableTopicConfig { name: "compression.type".into(), value: Some("gzip".into()) };
+    let topic = CreatableTopic {
+        name: "t".into(),
+        num_partitions: Some(PRODUCERS),
+        configs: vec![config],
+        ..Default::default()
+    };
+    let _: CreateTopicsResponse =
+        broker.client().ask(&CreateTopicsRequest { topics: vec![topic], ..Default::default() }, 7);
+    let mut value = vec![0; 900_000];
+    runtime::random::Random::new(1).fill(&mut value);
+    let mut builder = model::BatchBuilder::default();
+    builder.begin(0);
+    builder.push(0, None, Some(&value), &[]);
+    let (records, is_done) = (builder.finish(model::Compression::None), &AtomicBool::new(false));
+    // With four active shards, at least three quarters of `t` have moved.
+    let is_spread = || {
+        metric(&metrics, "weir_shards_active") == 4.0
+            && metric(&metrics, "weir_partition_handovers_total") >= f64::from(PRODUCERS * 3 / 4)
+    };
+    std::thread::scope(|scope| {
+        for partition in 0..PRODUCERS {
+            let mut client = broker.client().patient();
+            scope.spawn(move || {
+                let frame = client.produce_frame("t", 1, &[(partition, records)]);
+                (0..4).for_each(|_| client.send(&frame));
+                for offset in (0..).take_while(|_| !is_done.load(Relaxed)) {
+                    client.send(&frame);
+                    assert_eq!(client.produced().unwrap(), [(partition, 0, offset)]);
+                }
+            });
+        }
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !is_spread() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        is_done.store(true, Relaxed);
+    });
+    assert!(is_spread() && metric(&metrics, "weir_partition_handover_failures_total") >= 2.0);
 }
 
 #[test]

@@ -18,8 +18,9 @@ use crate::observe::stages::Stage;
 use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::quotas::client::{ClientQuotas, Stopwatch, spawn_for};
 use crate::replication::leader_throttle;
+use crate::shard::placement::RoutedImage;
 use crate::shard::response::Outcome;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::{Message, Shard};
 use auth::acl::Operation;
 use metadata::image::MetadataImage;
@@ -107,7 +108,7 @@ async fn serve(
     loop {
         let late = wait_ms == 0 || clock::now() >= deadline;
         if stale != Stale::default() {
-            let _route = shard.routes.enter(Traffic::Fetch).await;
+            let _route = shard.routes.enter(Traffic::Fetch, Scope::of_fetch(request)).await;
             if placement != shard.routes.version() {
                 (stale, placement) = (Stale::ALL, shard.routes.version());
             }
@@ -228,11 +229,11 @@ async fn gather(
     // Who copies partitions was looked at before.
     let authorizer = Authorizer::of(request, || Arc::clone(&all));
     let topics = fetch.partitions().filter(|_| fetch.replica_id < 0).map(|asked| asked.topic);
-    let image = authorizer.seen(Arc::clone(&all), Operation::Read, topics);
+    let image = shard.routed(authorizer.seen(Arc::clone(&all), Operation::Read, topics));
     let mut owners = 0u64;
     for (index, asked) in fetch.partitions().enumerate() {
         match image.resolve(asked.topic, asked.partition) {
-            Ok((topic, id)) => owners |= 1 << (shard.owner_in(topic, id) % 64),
+            Ok((topic, id)) => owners |= 1 << (image.owner(topic, id) % 64),
             Err(error) => {
                 let why = match fetch.replica_id {
                     0.. => error,
@@ -264,7 +265,7 @@ struct Round<'a> {
     request: &'a Request,
     fetch: &'a FetchRequest<'a>,
     open: &'a OpenRequest<'a>,
-    image: &'a Arc<MetadataImage>,
+    image: &'a RoutedImage,
 }
 
 impl Round<'_> {
@@ -292,7 +293,7 @@ impl Round<'_> {
                 Some(Allowance { bytes_max, is_provisional: reading.is_provisional, wait });
             // A partition reports a new high watermark only to the first read.
             theirs.is_news = share.of(to).is_some_and(|first| first.is_news);
-            let (frame, image) = (request.clone(), Arc::clone(image));
+            let (frame, image) = (request.clone(), image.clone());
             let sent = clock::now();
             let message = Message::Fetch { frame, image, token: open.token, share: theirs, sent };
             shard.mailbox.send(to, message);
@@ -314,7 +315,7 @@ impl Round<'_> {
 pub(crate) fn read_owned(
     shard: &Rc<Shard>,
     request: Request,
-    image: Arc<MetadataImage>,
+    image: RoutedImage,
     token: Token,
     mut share: Box<ShardPart>,
 ) {

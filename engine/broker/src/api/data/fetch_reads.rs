@@ -10,9 +10,9 @@ use crate::partitions::hosted_partition::{IdleFollower, Role};
 use crate::remote_storage::reads;
 use crate::replication::leader_throttle;
 use crate::replication::replica_selector;
+use crate::shard::placement::RoutedImage;
 use crate::shard::shard::Shard;
 use config::logging::event;
-use metadata::image::MetadataImage;
 use model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use runtime::buffer::SharedBytes;
 use std::rc::Rc;
@@ -46,7 +46,7 @@ impl Reading {
 }
 
 /// An upper bound on the bytes that this shard could return without an allowance.
-fn demand(shard: &Shard, image: &MetadataImage, fetch: &FetchRequest<'_>) -> usize {
+fn demand(shard: &Shard, image: &RoutedImage, fetch: &FetchRequest<'_>) -> usize {
     let has_records = |asked: &FetchPartition<'_>| {
         let hosted = owned(shard, image, fetch, asked).and_then(|(_, hosted)| hosted);
         hosted.is_some_and(|hosted| Offset(asked.fetch_offset) < hosted.log.log_end())
@@ -58,7 +58,7 @@ fn demand(shard: &Shard, image: &MetadataImage, fetch: &FetchRequest<'_>) -> usi
 /// Leaves the read to the second round if a provisional allowance is below this shard's demand.
 pub(super) fn defer(
     shard: &Shard,
-    image: &MetadataImage,
+    image: &RoutedImage,
     fetch: &FetchRequest<'_>,
     reading: Reading,
     share: &mut ShardPart,
@@ -72,7 +72,7 @@ pub(super) fn defer(
 /// the disk or uses up a provisional allowance.
 pub(super) fn read_cached(
     shard: &Shard,
-    image: &MetadataImage,
+    image: &RoutedImage,
     fetch: &FetchRequest<'_>,
     reading: Reading,
     share: &mut ShardPart,
@@ -221,7 +221,7 @@ impl PartitionRead {
 /// As `read_cached`, reading from disk what is not in memory, several partitions at a time.
 pub(super) async fn read_with_disk(
     shard: &Shard,
-    image: &MetadataImage,
+    image: &RoutedImage,
     (request, fetch): (&Request, &FetchRequest<'_>),
     reading: Reading,
     share: &mut ShardPart,
@@ -301,7 +301,7 @@ type Hosted = Rc<crate::partitions::hosted_partition::HostedPartition>;
 
 fn owned(
     shard: &Shard,
-    image: &MetadataImage,
+    image: &RoutedImage,
     fetch: &FetchRequest<'_>,
     asked: &FetchPartition<'_>,
 ) -> Option<(TopicPartition, Option<Hosted>)> {
@@ -310,7 +310,7 @@ fn owned(
         true => shard.replica(id),
         false => shard.hosted(id),
     };
-    (shard.owner_in(topic, id) == shard.id()).then(|| (id, hosted()))
+    (image.owner(topic, id) == shard.id()).then(|| (id, hosted()))
 }
 
 /// Asks the replica: the error, or what may be read below.

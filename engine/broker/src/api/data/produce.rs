@@ -12,8 +12,9 @@ use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::{Host, HostedPartition};
 use crate::quotas::client::{Stopwatch, spawn_for};
+use crate::shard::placement::RoutedImage;
 use crate::shard::response::Outcome;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::{Message, Shard};
 use crate::shard::verification::Verifications;
 use auth::acl::Operation;
@@ -50,7 +51,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
         return Ok(Outcome::Close(why));
     }
     // The connection has waited for the gate, so this keeps the order of its requests.
-    let _route = shard.routes.enter(Traffic::Produce).await;
+    let _route = shard.routes.enter(Traffic::Produce, Scope::of_produce(request)).await;
     let image = shard.image();
     let authorizer = Authorizer::of(request, || Arc::clone(&image));
     if let Err(error) = check_transactional(&authorizer, &produce) {
@@ -68,7 +69,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let open = shard.requests.open(partitions);
     let all = shard.image();
     let topics = produce.partitions().map(|partition| partition.topic);
-    let image = authorizer.seen(Arc::clone(&all), Operation::Write, topics);
+    let image = shard.routed(authorizer.seen(Arc::clone(&all), Operation::Write, topics));
     let appends = clock::now();
     let appending = Appending {
         shard,
@@ -85,7 +86,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, request: &Request) -> Result<Outco
     let others = appending.others.get();
     for to in (0..shard.mailbox.shards()).filter(|to| *to != shard.id()) {
         if others & 1 << (to % 64) != 0 {
-            let (frame, image) = (request.clone(), Arc::clone(&image));
+            let (frame, image) = (request.clone(), image.clone());
             let proofs = proofs.clone();
             let sent = clock::now();
             let message = Message::Produce { frame, image, token: open.token, proofs, sent };
@@ -191,7 +192,7 @@ fn count(
 pub(crate) fn append_owned(
     shard: &Rc<Shard>,
     request: Request,
-    image: Arc<MetadataImage>,
+    image: RoutedImage,
     token: Token,
     proofs: Verifications,
 ) {
@@ -257,7 +258,7 @@ struct Appending<'a> {
     shard: &'a Rc<Shard>,
     request: &'a Request,
     produce: &'a ProduceRequest<'a>,
-    image: &'a MetadataImage,
+    image: &'a RoutedImage,
     token: Token,
     proofs: &'a Verifications,
     /// Other shards that own some, by number modulo 64.
@@ -342,7 +343,7 @@ impl Appending<'_> {
                 };
                 Some(ProduceResult::refused(self.authorizer.map_or(error, why), None))
             }
-            Ok((topic, id)) => match self.shard.owner_in(topic, id) {
+            Ok((topic, id)) => match self.image.owner(topic, id) {
                 owner if owner == self.shard.id() => {
                     self.append(index, topic, id, asked, rewriter, rest).await
                 }

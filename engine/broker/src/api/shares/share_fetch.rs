@@ -9,7 +9,7 @@ use crate::fetch::pending_requests::Stale;
 use crate::network::request::Request;
 use crate::observe::topic_traffic::{Direction, Transfer};
 use crate::shard::response::{Outcome, read, respond};
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use crate::shard::share_sessions::{Change, ENDS, Member, OPENS};
 use crate::share_groups::acquisition::{Ask, Given, Take};
@@ -144,7 +144,7 @@ async fn with_news(
     stale: Stale,
     version: u64,
 ) -> Vec<TopicPartition> {
-    shard.routes.until_open(Traffic::Call).await;
+    shard.routes.until_open(Traffic::Call, || Scope::Partitions(partitions.to_vec())).await;
     let stale = if version == shard.routes.version() { stale } else { Stale::ALL };
     let has_news = |id: &TopicPartition| match shard.owner_of(*id) == shard.id() {
         true => stale.own,

@@ -97,7 +97,8 @@ async fn upload_metadata(shard: Rc<Shard>) {
 fn led_offsets_partitions(shard: &Shard) -> Vec<TopicPartition> {
     let image = shard.image();
     let Some(topic) = image.topic(OFFSETS_TOPIC) else { return Vec::new() };
-    let led = (0..).zip(&topic.partitions).filter(|(_, placed)| placed.leader == shard.node.id());
+    let led =
+        (0..).zip(topic.partitions.iter()).filter(|(_, placed)| placed.leader == shard.node.id());
     led.filter_map(|(index, _)| topic.partition(index)).collect()
 }
 

@@ -4,7 +4,7 @@
 
 use crate::coordinators::groups::GroupLog;
 use crate::partitions::hosted_partition::Role;
-use crate::shard::routes::Traffic;
+use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
 use metadata::image::MetadataImage;
 use model::TopicPartition;
@@ -62,7 +62,7 @@ impl Snapshot {
         for to in 0..shard.mailbox.shards() {
             snapshot = shard.call(to, async |owner| snapshot.with_groups(&owner).await).await;
         }
-        let _route = shard.routes.enter(Traffic::Call).await;
+        let _route = shard.routes.enter(Traffic::Call, Scope::All).await;
         for to in 0..shard.mailbox.shards() {
             snapshot = shard.call(to, async |owner| snapshot.with_partitions(&owner).await).await;
         }

@@ -75,7 +75,7 @@ impl Follower {
         let controller = self.node.controller.borrow();
         let mut topics = controller.cluster.topics.iter();
         let (id, topic) = topics.find(|(_, one)| one.name == TOPIC).expect("it was made");
-        (*id, topic.partitions[&0].clone())
+        (*id, topic.partitions.get(0).expect("the partition exists").clone())
     }
 
     fn end(&self) -> i64 {

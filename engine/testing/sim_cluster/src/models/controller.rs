@@ -98,7 +98,9 @@ impl Controller {
         let in_sync_min =
             self.cluster.on_topics[&*topic.name].get(IN_SYNC_MIN).and_then(|min| min.parse().ok());
         let eligible = self.eligible.entry((change.topic_id, change.partition_id)).or_default();
-        eligible.extend(topic.partitions[&change.partition_id].in_sync.iter());
+        eligible.extend(
+            topic.partitions.get(change.partition_id).expect("the partition exists").in_sync.iter(),
+        );
         let is_short = in_sync.len() < in_sync_min.unwrap_or(1) && change.replicas.is_none();
         eligible.retain(|id| is_short && *id != FOLLOWER && !in_sync.contains(&id.0));
     }
@@ -196,10 +198,10 @@ impl Controller {
         change: impl Fn(&Self, &PartitionImage) -> Option<(Vec<BrokerId>, BrokerId)>,
     ) {
         let mut records = Vec::new();
-        for (id, topic) in &self.cluster.topics {
-            for (index, partition) in &topic.partitions {
+        for (id, topic) in self.cluster.topics.iter() {
+            for (index, partition) in (0..).zip(topic.partitions.iter()) {
                 let Some((in_sync, leader)) = change(self, partition) else { continue };
-                records.extend(changed((*id, *index), partition, &in_sync, leader));
+                records.extend(changed((*id, index), partition, &in_sync, leader));
             }
         }
         self.write(records);
@@ -366,7 +368,7 @@ impl Controller {
                 self.without(id);
             }
             let leads = |partition: &PartitionImage| partition.leader == id;
-            let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.values());
+            let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.iter());
             should_shut_down = known.is_fenced || !all.any(leads);
         } else if known.is_fenced && !asked.want_fence && is_caught_up {
             self.set_broker(id, -1, 0);
@@ -406,7 +408,7 @@ impl Controller {
     }
 
     fn partition(&self, (id, index): Key) -> Option<&PartitionImage> {
-        self.cluster.topics.get(&id)?.partitions.get(&index)
+        self.cluster.topics.get(&id)?.partitions.get(index)
     }
 
     fn alter_one(
@@ -477,9 +479,11 @@ impl Controller {
     /// The replicas of a broker, and whether each is counted on.
     fn replicas_of(&self, id: BrokerId) -> impl Iterator<Item = (Key, bool)> {
         self.cluster.topics.iter().flat_map(move |(topic_id, topic)| {
-            let own = topic.partitions.iter().filter(move |(_, one)| one.replicas.contains(&id));
+            let own = (0..)
+                .zip(topic.partitions.iter())
+                .filter(move |(_, one)| one.replicas.contains(&id));
             own.map(move |(index, one)| {
-                ((*topic_id, *index), self.is_counted_on((*topic_id, *index), one, id))
+                ((*topic_id, index), self.is_counted_on((*topic_id, index), one, id))
             })
         })
     }
@@ -500,7 +504,7 @@ impl Controller {
     /// Who leads a partition.
     pub(crate) fn leader_of(&self, topic: &str, index: i32) -> Option<BrokerId> {
         let topic = self.cluster.topics.values().find(|one| one.name == topic)?;
-        topic.partitions.get(&index).map(|partition| partition.leader)
+        topic.partitions.get(index).map(|partition| partition.leader)
     }
 
     /// Begins to move a partition to other brokers: they are added first.
@@ -575,7 +579,7 @@ impl Controller {
 
     /// Whether nobody is missing anywhere.
     pub(crate) fn is_whole(&self) -> bool {
-        let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.values());
+        let mut all = self.cluster.topics.values().flat_map(|topic| topic.partitions.iter());
         self.moves.is_empty()
             && all.all(|partition| {
                 let replicas: BTreeSet<_> = partition.replicas.iter().collect();

@@ -407,9 +407,8 @@ impl Run {
         };
         let topics = controller.cluster.topics.values();
         let lines = topics.flat_map(|topic| {
-            topic
-                .partitions
-                .iter()
+            (0..)
+                .zip(topic.partitions.iter())
                 .map(move |(index, one)| format!("{}-{index}: {one:?}\n", topic.name))
         });
         lines.chain([format!("{:?}", controller.cluster.brokers)]).collect()
@@ -772,7 +771,7 @@ impl Run {
             let controller = node.controller.borrow();
             let mut topics = controller.cluster.topics.values();
             let wide = topics.find(|one| one.name == topic[0].0).expect("it was made");
-            wide.partitions.values().all(|one| one.leader == last && *one.in_sync == [last])
+            wide.partitions.iter().all(|one| one.leader == last && *one.in_sync == [last])
         };
         // A fetch that waits may not name a partition that has moved to its leader; the next one tells that leader how far the
         // follower is, and the one after that is told what is committed by now.

@@ -400,7 +400,11 @@ fn leadership_does_not_go_round_while_all_disks_are_slow() {
         }
     });
     let wide = TopicId::from_random([1; 16]);
-    let epoch = run.model().cluster.topics[&wide].partitions[&0].leader_epoch;
+    let epoch = run.model().cluster.topics[&wide]
+        .partitions
+        .get(0)
+        .expect("the partition exists")
+        .leader_epoch;
     assert!(epoch.0 <= 1, "{epoch:?}");
 }
 
