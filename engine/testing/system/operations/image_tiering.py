@@ -23,10 +23,10 @@ def issue_certificate(directory):
     """Returns the CA's certificate, and the TLS context of a server for 127.0.0.1."""
     common = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
     signed = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE"
+    names = "-addext subjectAltName=IP:127.0.0.1"
     for line in [
         f"{common} -subj /CN=ca -keyout ca.key -out ca.crt",
-        f"{common} -subj /CN=s3 -keyout s3.key -out s3.crt {signed}"
-        " -addext subjectAltName=IP:127.0.0.1",
+        f"{common} -subj /CN=s3 -keyout s3.key -out s3.crt {signed} {names}",
     ]:
         subprocess.run(line.split(), cwd=directory, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
