@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
+mod change_counts;
 mod shard_counts;
 
 use benches::{Client, FETCH_LIMITS, batch, create_topic, frame};
@@ -81,6 +82,7 @@ fn main() {
         let Broker { client, _dir: dir, .. } = Broker::start(&shards.to_string(), "1");
         (client, dir)
     });
+    change_counts::check();
     println!("I/O back end: {}", runtime::io_backend::selected().name());
 }
 

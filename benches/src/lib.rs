@@ -2,13 +2,15 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
 
+pub mod metadata_load;
+
 use model::record_batch::BatchBuilder;
 use model::{Compression, ErrorCode};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use wire::ApiKey;
 use wire::fetch::{FetchLimits, FetchResult};
-use wire::header::{begin_request, finish_frame};
+use wire::header::{begin_request, finish_frame, read_response_header};
 use wire::messages::{CreatableTopic, CreateTopicsRequest, Message};
 
 /// What a consumer of the usual settings asks for.
@@ -73,6 +75,16 @@ impl Client {
         let length = u32::from_be_bytes(self.memory[..4].try_into().expect("4 bytes")) as usize;
         self.stream.read_exact(&mut self.memory[..length]).expect("an answer");
         &self.memory[..length]
+    }
+
+    /// Sends a request, and decodes its response.
+    ///
+    /// # Panics
+    /// The server goes away, or the response is malformed.
+    pub fn ask<Q: Message, A: Message>(&mut self, request: &Q, version: i16) -> A {
+        let payload = self.exchange(&frame(Q::KEY, version, |out| request.encode(out, version)));
+        let (_, mut body) = read_response_header(payload, Q::KEY, version).expect("a header");
+        A::decode(&mut body, version).expect("a response")
     }
 }
 

@@ -28,7 +28,7 @@ struct Measured {
     cpu_ns: Vec<u64>,
 }
 
-fn threads() -> BTreeSet<PathBuf> {
+pub(crate) fn threads() -> BTreeSet<PathBuf> {
     std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|one| one.path()).collect()
 }
 
@@ -43,7 +43,7 @@ fn per_request(rounds: &[u64]) -> f64 {
 
 /// The ratio of the best rounds or the median ratio of adjacent rounds, whichever is lower. Noise
 /// seldom raises both, whereas a real cost does.
-fn ratio(rounds: &[u64], base: &[u64]) -> f64 {
+pub(crate) fn ratio(rounds: &[u64], base: &[u64]) -> f64 {
     let pairs = rounds.iter().zip(base);
     let mut ratios: Vec<f64> =
         pairs.map(|(one, base)| *one as f64 / (*base).max(1) as f64).collect();

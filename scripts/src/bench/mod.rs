@@ -18,6 +18,7 @@ pub(crate) mod regressions;
 pub(crate) mod replication;
 pub(crate) mod restart;
 pub(crate) mod results;
+pub(crate) mod scale;
 pub(crate) mod scenarios;
 pub(crate) mod scrape_cost;
 pub(crate) mod scrub_cost;

@@ -15,6 +15,7 @@ use crate::bench::quotas;
 use crate::bench::rdkafka_performance;
 use crate::bench::replication;
 use crate::bench::restart;
+use crate::bench::scale;
 use crate::bench::scrape_cost;
 use crate::bench::scrub_cost;
 use crate::bench::shards;
@@ -66,7 +67,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu tiered scrub latency reads";
+                         tansu tiered scrub latency reads changes limits wide";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -122,6 +123,9 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "cores" => shards::run(rounds),
         "groups" => groups(rounds),
         "protocols" => group_protocols::run(rounds),
+        "changes" => scale::changes(),
+        "limits" => scale::limits(),
+        "wide" => scale::cluster(),
         "idle" => idle_replicas::run(),
         "copies" => replication::run(rounds),
         "failover" => replication::failover(rounds),

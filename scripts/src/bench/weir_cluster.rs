@@ -33,10 +33,9 @@ impl Three {
         Ok(three)
     }
 
-    /// Starts a node in an empty directory.
+    /// Starts a node on its directory.
     fn start_node(&self, id: usize, flags: &[String]) -> Result<Server, String> {
         let dir = self.home.join(id.to_string());
-        let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).map_err(|error| error.to_string())?;
         let broker = self.servers.split(',').nth(id).expect("the id is from 0 to 2");
         let mut node = Command::new(program("weir"));
@@ -52,8 +51,22 @@ impl Three {
     /// Kills a node, and starts it again with an empty disk and these additional flags.
     pub(crate) fn replace(&mut self, id: usize, flags: &[String]) -> Result<(), String> {
         drop(self.nodes.remove(id));
+        let _ = std::fs::remove_dir_all(self.home.join(id.to_string()));
         self.nodes.insert(id, self.start_node(id, flags)?);
         self.until_all_serve()
+    }
+
+    /// Starts node 2 again after a kill, with its data.
+    pub(crate) fn start_last_again(&mut self) -> Result<(), String> {
+        self.nodes.push(self.start_node(2, &[])?);
+        self.until_all_serve()
+    }
+
+    /// What the nodes have logged since their last start.
+    pub(crate) fn logs(&self) -> String {
+        (0..3)
+            .filter_map(|id| std::fs::read_to_string(self.home.join(format!("{id}/log"))).ok())
+            .collect()
     }
 
     pub(crate) fn until_all_serve(&self) -> Result<(), String> {
