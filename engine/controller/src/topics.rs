@@ -149,7 +149,10 @@ impl Controller {
                 };
                 let count = topic.num_partitions.unwrap_or(self.defaults.partitions);
                 if !(1..=PARTITIONS_PER_TOPIC_MAX).contains(&count) {
-                    let why = format!("1 to {PARTITIONS_PER_TOPIC_MAX} partitions are allowed");
+                    let why = format!(
+                        "a topic has 1 to {PARTITIONS_PER_TOPIC_MAX} partitions, and one request can \
+                         create at most {PARTITIONS_PER_REQUEST_MAX}"
+                    );
                     return Err((ErrorCode::InvalidPartitions, why));
                 }
                 // Before so many are placed.

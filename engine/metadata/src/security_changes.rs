@@ -191,16 +191,21 @@ pub fn alter_users(
         });
         altered.insert(&one.name, deleted);
     }
-    let is_full = known.users.size() >= EACH_MAX;
+    let removes_user = |(name, result): &(&&String, &Result<_, _>)| {
+        let has_one_credential = known.users.get(**name).is_some_and(|of| of.len() == 1);
+        result.is_ok() && has_one_credential && !twice.contains(**name)
+    };
+    let mut users = known.users.size() - altered.iter().filter(removes_user).count();
     for one in &asked.upsertions {
         let is_new = !known.users.contains_key(&one.name);
-        let made = match is_full && is_new {
+        let made = match users >= EACH_MAX && is_new {
             true => {
                 let why = format!("the cluster has reached the limit of {EACH_MAX} users");
                 Err((ErrorCode::PolicyViolation, why))
             }
             false => upsert(one),
         };
+        users += usize::from(is_new && made.is_ok() && !twice.contains(&one.name));
         altered.insert(&one.name, made);
     }
     let (mut records, mut results) = (Vec::new(), Vec::new());

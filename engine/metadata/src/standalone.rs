@@ -45,9 +45,14 @@ impl StoredRecords {
     /// Encodes the records for a catalog.
     #[must_use]
     pub fn encode(&self) -> Vec<Vec<u8>> {
+        self.encoded().collect()
+    }
+
+    /// As `encode`, one record at a time.
+    pub fn encoded(&self) -> impl Iterator<Item = Vec<u8>> {
         let configs =
             self.on_brokers.iter().flat_map(|(id, set)| config_records(RESOURCE_BROKER, id, set));
-        self.security.records().chain(configs).map(|record| record.encode()).collect()
+        self.security.records().chain(configs).map(|record| record.encode())
     }
 }
 

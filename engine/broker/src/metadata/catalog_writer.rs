@@ -28,7 +28,7 @@ pub(super) async fn rewrite(
 ) -> Result<(), Refusal> {
     let (catalogue, image) = (shard.catalogue(), OnceCell::new());
     catalogue.controller.set(None);
-    let stored = catalogue.decoded();
+    let stored = catalogue.decoded(&shard.image()).await;
     let on_shard = async |to, step, change: &Arc<TopicChange>| {
         let image = image.get_or_init(|| {
             let (set, node) = (&shard.node.config.set, shard.node.alone());
@@ -50,7 +50,7 @@ pub(super) async fn apply(shard: &Rc<Shard>, records: &[MetadataRecord]) -> Resu
     let (catalogue, before, mut slice) = (shard.catalogue(), shard.image(), Slice::begin());
     let edits = catalog_records::edits(&before, records)
         .ok_or_else(|| invalid("the catalog lacks a changed topic".to_owned()))?;
-    let (mut stored, mut encoded) = (catalogue.decoded(), Vec::new());
+    let (mut stored, mut encoded) = (catalogue.decoded(&before).await, Vec::new());
     for record in records.iter().filter(|record| catalog_records::is_stored_as_record(record)) {
         stored.apply(record).map_err(invalid)?;
         encoded.push(record.encode());

@@ -1,12 +1,16 @@
 //! The catalog of a running broker, on shard 0, and what is cached between its changes.
 
 use controller::{Controller, MutationBuckets};
+use metadata::image::MetadataImage;
 use metadata::standalone::StoredRecords;
+use runtime::Slice;
 use runtime::clock::Nanos;
 use runtime::turns::Turns;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use storage::directory::topic_changes::CatalogStore;
+use wire::metadata_records::MetadataRecord;
 
 /// The catalog and its caches. Only the holder of a turn may change them.
 pub(crate) struct Catalogue {
@@ -24,10 +28,7 @@ pub(crate) struct Catalogue {
 
 impl Catalogue {
     pub(crate) fn new(mut store: CatalogStore) -> Self {
-        store.condense = |records| {
-            StoredRecords::decode(records)
-                .map_or_else(|_| records.to_vec(), |stored| stored.encode())
-        };
+        store.condense = |records| Box::pin(condense(records));
         Self {
             store,
             turns: Rc::default(),
@@ -38,11 +39,36 @@ impl Catalogue {
         }
     }
 
-    pub(crate) fn decoded(&self) -> StoredRecords {
-        let decode = || {
-            StoredRecords::decode(&self.store.snapshot().secured)
-                .expect("startup has decoded them, or this process encoded them")
-        };
-        self.records.borrow_mut().get_or_insert_with(decode).clone()
+    /// Shares the ACLs and credentials of `image`, whose lineages open connections refer to.
+    pub(crate) async fn decoded(&self, image: &MetadataImage) -> StoredRecords {
+        if let Some(records) = &*self.records.borrow() {
+            return records.clone();
+        }
+        let decoded = decode(&self.store.snapshot().secured).await;
+        let mut decoded = decoded.expect("startup has decoded them, or this process encoded them");
+        if decoded.security == image.secured {
+            decoded.security = Arc::clone(&image.secured);
+        }
+        self.records.borrow_mut().insert(decoded).clone()
     }
+}
+
+/// As `StoredRecords::decode`, and yields to the shard's other tasks.
+async fn decode(records: &[Vec<u8>]) -> Option<StoredRecords> {
+    let (mut stored, mut slice) = (StoredRecords::default(), Slice::begin());
+    for record in records {
+        stored.apply(&MetadataRecord::decode(record).ok()?).ok()?;
+        slice.rest().await;
+    }
+    Some(stored)
+}
+
+async fn condense(records: Arc<Vec<Vec<u8>>>) -> Arc<Vec<Vec<u8>>> {
+    let Some(stored) = decode(&records).await else { return records };
+    let (mut condensed, mut slice) = (Vec::new(), Slice::begin());
+    for record in stored.encoded() {
+        condensed.push(record);
+        slice.rest().await;
+    }
+    Arc::new(condensed)
 }

@@ -22,7 +22,8 @@ impl GroupCoordinator {
         topics: &dyn Topics,
     ) -> Result<(), Refused> {
         if !self.has_place_for(id) {
-            let why = "this partition of __consumer_offsets has reached its limit of groups";
+            let why =
+                "this partition of __consumer_offsets has reached weir.groups.per.partition.max";
             return Err(Refused(ErrorCode::GroupMaxSizeReached, why.to_owned()));
         }
         self.close_streams_group(now, id);

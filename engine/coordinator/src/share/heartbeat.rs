@@ -251,7 +251,7 @@ impl GroupCoordinator {
     ) -> Result<&mut ShareGroup, Refused> {
         if joins {
             if !self.has_place_for(id) {
-                let why = "this partition of __consumer_offsets has reached its limit of groups";
+                let why = "this partition of __consumer_offsets has reached weir.groups.per.partition.max";
                 return refuse(ErrorCode::GroupMaxSizeReached, why);
             }
             let place = self.groups.entry(GroupId::new(id));

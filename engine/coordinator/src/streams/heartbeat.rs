@@ -320,7 +320,8 @@ impl GroupCoordinator {
     /// Makes sure that this is a streams group: a new one, or one of another protocol that nobody is in. Its offsets stay.
     fn open_streams_group(&mut self, now: Now, id: &str) -> Result<(), Refused> {
         if !self.has_place_for(id) {
-            let why = "this partition of __consumer_offsets has reached its limit of groups";
+            let why =
+                "this partition of __consumer_offsets has reached weir.groups.per.partition.max";
             return refuse(ErrorCode::GroupMaxSizeReached, why);
         }
         let group = self.groups.entry(GroupId::new(id)).or_insert_with(|| Group::new(now.unix_ms));

@@ -13,6 +13,7 @@ use model::{Topic, TopicPartition};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -47,8 +48,10 @@ struct Sizes {
     now: u64,
 }
 
-/// Returns records with the same result and without those that later ones undo.
-pub type Condense = fn(&[Vec<u8>]) -> Vec<Vec<u8>>;
+/// Returns records with the same result and without those that later ones undo. It is
+/// asynchronous so that a large catalog does not block the shard.
+pub type Condense = fn(Records) -> Pin<Box<dyn Future<Output = Records>>>;
+type Records = Arc<Vec<Vec<u8>>>;
 
 /// What a shard does with a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +89,7 @@ pub struct CatalogStore {
     sizes: Cell<Option<Sizes>>,
     /// A catalog of at least this size gets its changes appended.
     pub append_from_bytes: u64,
-    /// Shortens `Catalog::secured` after changes have added to it.
+    /// Shortens `Catalog::secured` before each rewrite.
     pub condense: Condense,
 }
 
@@ -101,23 +104,15 @@ impl CatalogStore {
             is_everywhere: Cell::new(is_everywhere),
             sizes: Cell::new(None),
             append_from_bytes: APPEND_FROM_BYTES,
-            condense: <[_]>::to_vec,
+            condense: |records| Box::pin(std::future::ready(records)),
         }
     }
 
     /// A copy of the current catalog.
     pub fn snapshot(&self) -> Catalog {
         let mut catalog = self.catalog.borrow_mut();
-        self.fold(&mut catalog, self.appended.take());
+        catalog.apply(self.appended.take());
         catalog.clone()
-    }
-
-    fn fold(&self, catalog: &mut Catalog, changes: Vec<CatalogChange>) {
-        let has_records = changes.iter().any(|change| !change.records.is_empty());
-        catalog.apply(changes);
-        if has_records {
-            catalog.secured = Arc::new((self.condense)(&catalog.secured));
-        }
     }
 
     /// Rewrites files that have appended changes, so that older releases can read them.
@@ -153,7 +148,7 @@ impl CatalogStore {
                 return Ok(());
             }
             let mut catalog = self.snapshot();
-            self.fold(&mut catalog, vec![change]);
+            catalog.apply(vec![change]);
             self.rewrite(catalog, homes, is_stored).await
         };
         self.commit((store, partitions), homes, shards, on_shard).await
@@ -287,13 +282,14 @@ impl CatalogStore {
 
     async fn rewrite(
         &self,
-        catalog: Catalog,
+        mut catalog: Catalog,
         homes: &[Rc<LogDir>],
         is_stored: &Cell<bool>,
     ) -> Result<(), StorageError> {
         assert!(self.appended.borrow().is_empty(), "the catalog has all appended changes");
         assert!(catalog.generation >= self.catalog.borrow().generation, "generations only grow");
         self.sizes.set(None);
+        catalog.secured = (self.condense)(catalog.secured).await;
         store_everywhere(&catalog, homes, is_stored).await?;
         let bytes = catalog.encode().map(|bytes| bytes.len() as u64);
         self.sizes.set(bytes.map(|bytes| Sizes { base: bytes, now: bytes }));
