@@ -19,6 +19,7 @@ pub mod record;
 pub mod record_batch;
 pub mod record_walk;
 pub mod rest;
+pub mod secret_settings;
 pub mod text;
 pub mod topic;
 pub mod varint;

@@ -33,7 +33,8 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// Whether the name of a setting, flag or environment variable indicates a secret value.
+/// Whether the name of a setting, flag or environment variable indicates a secret value. Beside
+/// the broker's own secret settings, it recognizes the usual names of other programs.
 #[must_use]
 pub fn is_secret_name(name: &str) -> bool {
     const PUBLIC_ENDINGS: [&str; 8] =
@@ -56,8 +57,8 @@ pub fn is_secret_name(name: &str) -> bool {
     ];
     let name = format!(".{}", name.to_ascii_lowercase().replace(['-', '_'], "."));
     let ends_with = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
-    !ends_with(&PUBLIC_ENDINGS)
-        && (WORDS.iter().any(|word| name.contains(word)) || ends_with(&ENDINGS))
+    let is_suspect = WORDS.iter().any(|word| name.contains(word)) || ends_with(&ENDINGS);
+    ends_with(&crate::secret_settings::SECRET_SETTINGS) || is_suspect && !ends_with(&PUBLIC_ENDINGS)
 }
 
 /// Redacts one command-line argument or option value: values of secret settings, credentials and

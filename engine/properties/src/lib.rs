@@ -9,7 +9,7 @@ mod parser;
 mod providers;
 mod secrets;
 
-pub use kafka_opts::{JAAS_FILE, system_property};
+pub use kafka_opts::{JAAS_FILE, JvmOptions, system_property};
 pub use parser::{Entry, decode, parse, trim};
 pub use providers::{Unresolved, resolve_placeholders};
 pub use secrets::{check_has_no_secret, hide, is_setting_name};

@@ -1,0 +1,32 @@
+//! The one table of broker settings whose values are secret.
+//!
+//! The settings' types, the redaction of every output and the Helm chart's refusals derive from it.
+
+/// The names of the secret settings. Each is also secret behind a listener's prefix.
+pub const SECRET_SETTINGS: [&str; 12] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.password",
+    "ssl.truststore.certificates",
+    "ssl.truststore.password",
+    "weir.initial.scram.users",
+    "weir.remote.storage.access.key.id",
+    "weir.remote.storage.secret.access.key",
+    "weir.remote.storage.session.token",
+];
+
+/// Whether the table has exactly this name. The table of all settings calls it at compile time.
+#[must_use]
+pub const fn is_secret_setting(name: &str) -> bool {
+    let mut index = 0;
+    while index < SECRET_SETTINGS.len() {
+        if SECRET_SETTINGS[index].eq_ignore_ascii_case(name) {
+            return true;
+        }
+        index += 1;
+    }
+    false
+}
