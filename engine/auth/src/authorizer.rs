@@ -20,7 +20,11 @@ impl StandardAuthorizer {
     /// # Errors
     /// One that is none.
     pub fn new(super_users: &str, allows_if_no_acl: bool) -> Result<Self, String> {
-        let named = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
+        // Kafka keeps a no-break space, which `str::trim` would remove.
+        let named = super_users
+            .split(';')
+            .map(|user| user.trim_matches(|c| c <= ' '))
+            .filter(|user| !user.is_empty());
         let named: BTreeSet<String> = named.map(str::to_owned).collect();
         match named.iter().find(|user| !user.contains(':')) {
             Some(user) => Err(format!(
@@ -78,6 +82,7 @@ mod tests {
         };
         assert!(may(&guard, "User:admin") && may(&guard, "User:CN=x,O=y"));
         assert!(!may(&guard, "User:other"));
+        assert!(!may(&StandardAuthorizer::new("User:a\u{a0}", false).unwrap(), "User:a"));
         assert!(may(&StandardAuthorizer::new("", true).unwrap(), "User:other"));
         assert!(StandardAuthorizer::new("admin", false).unwrap_err().contains("User:admin"));
     }

@@ -64,6 +64,8 @@ pub struct SaslServer {
     mechanism: Mechanism,
     challenge: Option<Challenge>,
     claimed_user: Option<String>,
+    /// The SCRAM credential against which the proof is checked.
+    credential: Option<Credential>,
     /// The time for which the accepted token is valid.
     token_remaining_ms: Option<u64>,
     /// Why the token was rejected.
@@ -87,6 +89,7 @@ impl SaslServer {
             mechanism,
             challenge: None,
             claimed_user: None,
+            credential: None,
             token_remaining_ms: None,
             rejection: None,
         }
@@ -102,6 +105,12 @@ impl SaslServer {
     #[must_use]
     pub fn claimed_user(&self) -> Option<&str> {
         self.claimed_user.as_deref()
+    }
+
+    /// The SCRAM credential of the claimed user when the exchange began.
+    #[must_use]
+    pub fn credential(&self) -> Option<&Credential> {
+        self.credential.as_ref()
     }
 
     /// The time for which the credential stays valid, if it expires.
@@ -139,6 +148,7 @@ impl SaslServer {
                 let (challenge, answer) =
                     Challenge::new(hash, message, find, nonce, &known.secret)?;
                 self.claimed_user = Some(challenge.user.clone());
+                self.credential.clone_from(&challenge.credential);
                 self.challenge = Some(challenge);
                 Ok(Step::Answer(answer))
             }

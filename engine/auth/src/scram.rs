@@ -4,6 +4,7 @@ use aws_lc_rs::{constant_time, digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::num::NonZeroU32;
+use std::sync::Arc;
 
 /// Rounds that a password must have at least, and may have at most, as by Kafka.
 pub const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16_384;
@@ -105,7 +106,24 @@ pub struct Credential {
     pub server_key: Vec<u8>,
     /// Rounds.
     pub iterations: u32,
+    /// Its history in this process, which is not stored.
+    pub lineage: Lineage,
 }
+
+/// Links a credential to those that it replaced without a deletion in between. A node may learn of
+/// a deletion and of the next password at once, so the name alone cannot tell.
+///
+/// The default starts a new lineage. Lineages do not take part in the equality of credentials.
+#[derive(Clone, Default)]
+pub struct Lineage(Arc<()>);
+
+impl PartialEq for Lineage {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Lineage {}
 
 impl std::fmt::Debug for Credential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -118,7 +136,19 @@ impl Credential {
     #[must_use]
     pub fn new(hash: Hash, salt: Vec<u8>, salted: &[u8], iterations: u32) -> Self {
         let (_, stored_key) = hash.client_keys(salted);
-        Self { salt, stored_key, server_key: hash.server_key(salted), iterations }
+        Self {
+            salt,
+            stored_key,
+            server_key: hash.server_key(salted),
+            iterations,
+            lineage: Lineage::default(),
+        }
+    }
+
+    /// Whether this is the `earlier` credential, or follows it by changes of the password alone.
+    #[must_use]
+    pub fn continues(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.lineage.0, &earlier.lineage.0) || self == earlier
     }
 }
 
@@ -127,7 +157,8 @@ pub struct Challenge {
     hash: Hash,
     /// The user's name.
     pub user: String,
-    credential: Option<Credential>,
+    /// The credential that the client must prove, if the user exists.
+    pub(crate) credential: Option<Credential>,
     /// All that is signed, but for the client's last message.
     signed: String,
     /// What the client's last message must begin with.

@@ -1,6 +1,7 @@
 //! The reader of client configurations, with the names of the Java client or of librdkafka.
 
 use auth::jaas::Login;
+use http::proxy::{NO_PROXY, PROXY};
 use properties::{Entry, JAAS_FILE, is_setting_name, resolve_placeholders, trim};
 use std::collections::BTreeMap;
 
@@ -36,7 +37,8 @@ fn lists(list: &str, name: &str) -> bool {
 /// Whether a client setting belongs to TLS, SASL or the config providers.
 #[must_use]
 pub fn is_security_setting(name: &str) -> bool {
-    let prefixes = ["security.", "sasl.", "ssl.", "enable.ssl.", "config.providers", JAAS_FILE];
+    let prefixes =
+        ["security.", "sasl.", "ssl.", "enable.ssl.", "config.providers", "weir.http.", JAAS_FILE];
     prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -66,7 +68,7 @@ pub fn parse_client_file(bytes: &[u8]) -> Result<Vec<Entry>, String> {
 pub(crate) fn unused(entries: &[Entry]) -> Vec<String> {
     let is_used = |Entry { name, value, .. }: &Entry| {
         let is_kafka_handler = name.ends_with(".class") && value.starts_with("org.apache.kafka.");
-        [JAVA, LIBRDKAFKA, JAAS_FILE].iter().any(|list| lists(list, name))
+        [JAVA, LIBRDKAFKA, JAAS_FILE, PROXY, NO_PROXY].iter().any(|list| lists(list, name))
             || name.starts_with("config.providers.")
             || (name.starts_with("sasl.") && is_kafka_handler)
     };

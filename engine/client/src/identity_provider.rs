@@ -1,8 +1,9 @@
 //! Reaches an OAuth identity provider: its TLS settings, its `file:` URLs and its key set.
 
 use auth::jaas::Login;
-use auth::oauth::{KEY_SET_BYTES_MAX, KeySet};
+use auth::oauth::{KEY_SET_BYTES_MAX, KeySet, KeySetError};
 use http::HttpRequest;
+use http::proxy::Proxies;
 use model::text::redacted;
 use percent_encoding::percent_decode_str;
 use properties::system_property;
@@ -15,19 +16,55 @@ use transport::Reloadable;
 use transport::tls::client_config;
 
 const FILE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The settings that name a client's truststore.
+pub(crate) const TRUSTSTORE_SETTINGS: [&str; 4] =
+    ["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem"];
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+
+/// Fails if the JVM options list the permitted OAuth URLs, and this is not one of them.
+pub(crate) fn check_allowed(url: &str) -> Result<(), String> {
+    match system_property(ALLOWED_URLS) {
+        Some(list) if list.split(',').all(|one| one.trim() != url) => {
+            Err(format!("the JVM option {ALLOWED_URLS} does not list this URL; add it there"))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// The TLS settings for the provider, which Kafka takes from the `ssl.*` options of the JAAS entry,
 /// or else from the JVM. An empty result means the system's truststore.
 pub(crate) fn tls_settings(login: &Login) -> BTreeMap<String, String> {
     let mut settings = login.options.clone();
     settings.retain(|name, _| name.starts_with("ssl."));
-    if !settings.keys().any(|name| name.starts_with("ssl.truststore."))
+    with_jvm_truststore(settings)
+}
+
+/// Adds the JVM's default truststore to settings that have no truststore.
+pub(crate) fn with_jvm_truststore(
+    mut settings: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    if !has_truststore(&settings)
         && let Some(location) = system_property("javax.net.ssl.trustStore")
     {
         let password = system_property("javax.net.ssl.trustStorePassword");
         settings.insert("ssl.truststore.location".to_owned(), location);
         settings.extend(password.map(|word| ("ssl.truststore.password".to_owned(), word)));
     }
+    settings
+}
+
+pub(crate) fn has_truststore(settings: &BTreeMap<String, String>) -> bool {
+    let is_set = |name: &&str| settings.get(*name).is_some_and(|value| !value.is_empty());
+    TRUSTSTORE_SETTINGS.iter().any(is_set)
+}
+
+/// The brokers' TLS settings as far as they apply to the provider. A setting that relaxes the
+/// verification of brokers is left out, because the provider receives the client secret.
+pub(crate) fn inherited_settings(
+    of_brokers: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut settings = of_brokers.clone();
+    settings.retain(|name, _| name.starts_with("ssl.") && !name.starts_with("ssl.endpoint."));
     settings
 }
 
@@ -71,11 +108,13 @@ impl KeySetSource {
     ///
     /// # Errors
     /// The message names the cause and the remedy.
-    pub fn new(url: &str, login: &Login) -> Result<Self, String> {
+    pub fn new(url: &str, login: &Login, proxies: Proxies) -> Result<Self, String> {
+        check_allowed(url)?;
         let scheme = url.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         let location = match (file_of(url), scheme.as_deref()) {
             (Some(path), _) => {
-                read_small_file(&path).and_then(|text| KeySet::parse(&text)).map_err(|why| {
+                let parse = |text: String| KeySet::parse(&text).map_err(|error| error.to_string());
+                read_small_file(&path).and_then(parse).map_err(|why| {
                     format!("{}: {why}; name a file with the provider's key set", path.display())
                 })?;
                 Location::File(path)
@@ -84,7 +123,8 @@ impl KeySetSource {
                 let tls = Reloadable::new(&tls_settings(login), client_config).map(Box::new);
                 // An http URL needs TLS only if it redirects, so it starts even without a truststore.
                 let tls = if scheme == "https" { Some(tls?) } else { tls.ok() };
-                Location::Http(HttpRequest::get(url)?.without_retries(), tls)
+                let request = HttpRequest::get(url)?.response_bytes_max(KEY_SET_BYTES_MAX);
+                Location::Http(request.without_retries().through(proxies), tls)
             }
             _ => return Err("the URL must start with https://, http:// or file:".to_owned()),
         };
@@ -107,15 +147,15 @@ impl KeySetSource {
     ///
     /// # Errors
     /// The source is unreachable, or has no usable key.
-    pub async fn fetch(&self) -> Result<KeySet, String> {
+    pub async fn fetch(&self) -> Result<KeySet, KeySetError> {
         let text = match &self.location {
-            Location::File(path) => read_file(path).await?,
+            Location::File(path) => read_file(path).await,
             Location::Http(request, tls) => {
                 let tls = tls.as_ref().map(|tls| tls.now(|_| ()));
-                request.clone().send(tls).await.map_err(with_jaas_remedy)?
+                request.clone().send(tls).await.map_err(with_jaas_remedy)
             }
         };
-        KeySet::parse(&text)
+        KeySet::parse(&text.map_err(KeySetError::Unavailable)?)
     }
 }
 
@@ -134,12 +174,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_setting_that_relaxes_the_verification_of_brokers_applies_to_the_provider() {
+        let of_brokers = [
+            ("enable.ssl.certificate.verification", "false"),
+            ("ssl.endpoint.identification.algorithm", ""),
+            ("ssl.enabled.protocols", "TLSv1.3"),
+            ("ssl.truststore.location", "ca.pem"),
+        ];
+        let of_brokers = of_brokers.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        assert_eq!(
+            inherited_settings(&of_brokers.clone().into()),
+            of_brokers[2..].iter().cloned().collect()
+        );
+    }
+
+    #[test]
     fn http_url_keeps_the_truststore_of_its_jaas_entry_for_a_redirect_to_https() {
         let pem =
             rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap().cert.pem();
         let mut login = Login::read("Module required;").unwrap();
         login.options.insert("ssl.truststore.certificates".to_owned(), pem);
-        let source = KeySetSource::new("http://localhost/keys", &login).unwrap();
+        let source =
+            KeySetSource::new("http://localhost/keys", &login, Proxies::default()).unwrap();
         assert!(matches!(source.location, Location::Http(_, Some(_))));
     }
 }

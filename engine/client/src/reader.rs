@@ -3,7 +3,7 @@
 //! Open a [`TopicReader`], find offsets with `offsets`, `seek` each partition, then call `poll`.
 
 use crate::connection::Connection;
-use crate::records::{ConsumedRecord, decode};
+use crate::records::{ConsumedRecord, DECODED_BYTES_MAX, decode};
 use crate::routes::{BACKOFF, Routes};
 use crate::settings::Settings;
 use model::{ErrorCode, TopicId};
@@ -351,14 +351,15 @@ impl TopicReader {
             requested.keys().for_each(|partition| self.on_failure(*partition, &why));
             return if error.is_retriable() { Ok(Vec::new()) } else { Err(why) };
         }
-        let mut results = Vec::new();
+        // The partitions take turns at the front of a request, so each gets to use the budget.
+        let (mut results, mut budget) = (Vec::new(), DECODED_BYTES_MAX);
         for part in parts {
             let position = self.positions.get(&part.partition).map(|position| position.offset);
             // A seek or another leader's response may have moved the position since the request.
             let is_current = |offset: &i64| requested.get(&part.partition) == Some(offset);
             let Some(offset) = position.filter(is_current) else { continue };
             if matches!(part.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) {
-                results.push(self.records_in(part, offset)?);
+                results.push(self.records_in(part, offset, &mut budget)?);
                 continue;
             }
             let why = connection.refusal("Read", &self.name(part.partition), part.error);
@@ -376,12 +377,17 @@ impl TopicReader {
         Ok(results)
     }
 
-    fn records_in(&self, part: Fetched<'_>, offset: i64) -> Result<PartitionRecords, String> {
-        let (records, next_offset) =
-            decode(part.records, offset, part.aborted.collect()).map_err(|error| {
-                let name = self.name(part.partition);
-                format!("cannot read {name} at offset {offset}: {}", error.meaning())
-            })?;
+    fn records_in(
+        &self,
+        part: Fetched<'_>,
+        offset: i64,
+        budget: &mut usize,
+    ) -> Result<PartitionRecords, String> {
+        let (records, next_offset) = decode(part.records, offset, part.aborted.collect(), budget)
+            .map_err(|error| {
+            let name = self.name(part.partition);
+            format!("cannot read {name} at offset {offset}: {}", error.meaning())
+        })?;
         let is_out_of_range = part.error == ErrorCode::OffsetOutOfRange;
         let end_offset = match (is_out_of_range, self.options.read_committed) {
             (true, _) => -1,

@@ -4,9 +4,11 @@ use model::{BatchError, Marker, RecordBatch};
 use std::collections::BTreeSet;
 use wire::fetch::AbortedTransaction;
 
-/// Decoding stops after the batch that exceeds this size, which bounds the memory for highly
-/// compressed data. The next fetch continues behind that batch.
-const DECODED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Decoding stops after the record that takes one response beyond this memory, which bounds it for
+/// highly compressed data. The next fetch continues behind that record.
+pub(crate) const DECODED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// A decoded header takes many times the memory of an empty one in a batch.
+const HEADERS_MAX: usize = 1 << 20;
 
 /// A record header. The protocol defines its key as UTF-8; invalid bytes are replaced.
 pub type Header = (String, Option<Vec<u8>>);
@@ -28,25 +30,38 @@ pub struct ConsumedRecord {
     pub headers: Vec<Header>,
 }
 
+impl ConsumedRecord {
+    /// The memory that the record takes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let bytes = |field: &Option<Vec<u8>>| field.as_ref().map_or(0, Vec::len);
+        let of_headers = self.headers.iter().map(|(key, value)| key.len() + bytes(value));
+        let fixed = size_of::<Self>() + size_of_val(&*self.headers);
+        fixed + bytes(&self.key) + bytes(&self.value) + of_headers.sum::<usize>()
+    }
+}
+
 /// The records from `offset` on, without control batches and `aborted` transactions, and the offset
-/// to fetch next. A corrupt batch is an error only when no progress precedes it.
+/// to fetch next. A corrupt batch is an error only when no progress precedes it. `budget` is the
+/// memory that the response has left.
 pub(crate) fn decode(
     mut bytes: &[u8],
     offset: i64,
     mut aborted: Vec<AbortedTransaction>,
+    budget: &mut usize,
 ) -> Result<(Vec<ConsumedRecord>, i64), BatchError> {
     aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-    let (mut records, mut next, mut decoded_bytes) = (Vec::new(), offset, 0);
+    let (mut records, mut next) = (Vec::new(), offset);
     let (mut aborting, mut scratch) = (BTreeSet::new(), Vec::new());
     // The broker may truncate the last batch at the size limit of the fetch.
-    while decoded_bytes < DECODED_BYTES_MAX && !is_partial(bytes) {
+    while *budget > 0 && !is_partial(bytes) {
         let (batch, rest) = match split_checked(bytes) {
             Ok(split) => split,
             Err(_) if next > offset => break,
             Err(error) => return Err(error),
         };
         bytes = rest;
-        let last = batch.last_offset().0;
+        let mut last = batch.last_offset().0;
         while let Some(started) = aborted.pop_if(|transaction| transaction.first_offset <= last) {
             aborting.insert(started.producer_id);
         }
@@ -55,12 +70,14 @@ pub(crate) fn decode(
                 aborting.remove(&batch.producer_id());
             }
         } else if !(batch.is_transactional() && aborting.contains(&batch.producer_id())) {
-            match records_of(batch, &mut scratch) {
-                Ok(all) => records.extend(all.into_iter().filter(|record| record.offset >= next)),
+            match records_of(batch, next, &mut scratch, budget) {
+                Ok((decoded, first_left_out)) => {
+                    records.extend(decoded);
+                    last = first_left_out.map_or(last, |offset| offset.saturating_sub(1));
+                }
                 Err(_) if next > offset => break,
                 Err(error) => return Err(error),
             }
-            decoded_bytes += scratch.len().max(batch.bytes().len());
         }
         next = next.max(last.saturating_add(1));
     }
@@ -80,23 +97,37 @@ fn split_checked(bytes: &[u8]) -> Result<(RecordBatch<'_>, &[u8]), BatchError> {
     if batch.crc_matches() { Ok((batch, rest)) } else { Err(BatchError::Crc) }
 }
 
+/// The records from `offset` on, and the offset of the first one for which no budget was left.
 fn records_of(
     batch: RecordBatch<'_>,
+    offset: i64,
     scratch: &mut Vec<u8>,
-) -> Result<Vec<ConsumedRecord>, BatchError> {
+    budget: &mut usize,
+) -> Result<(Vec<ConsumedRecord>, Option<i64>), BatchError> {
     scratch.clear();
     if batch.record_count() == 0 {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
-    let owned = |record: Result<model::Record<'_>, BatchError>| {
+    let mut records = Vec::new();
+    for record in batch.records(scratch)? {
         let record = record?;
+        let own_offset = batch.base_offset().0.saturating_add(i64::from(record.offset_delta));
+        if own_offset < offset {
+            continue;
+        }
+        if *budget == 0 {
+            return Ok((records, Some(own_offset)));
+        }
         let mut headers = Vec::new();
         for header in record.headers() {
+            if headers.len() == HEADERS_MAX {
+                return Err(BatchError::Unpacked);
+            }
             let (key, value) = header?;
             headers.push((String::from_utf8_lossy(key).into_owned(), value.map(<[u8]>::to_vec)));
         }
-        Ok(ConsumedRecord {
-            offset: batch.base_offset().0.saturating_add(i64::from(record.offset_delta)),
+        let record = ConsumedRecord {
+            offset: own_offset,
             timestamp_ms: match batch.is_log_append_time() {
                 true => batch.max_timestamp(),
                 false => batch.base_timestamp().saturating_add(record.timestamp_delta),
@@ -105,15 +136,36 @@ fn records_of(
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
             headers,
-        })
-    };
-    batch.records(scratch)?.map(owned).collect()
+        };
+        *budget = budget.saturating_sub(record.memory_bytes());
+        records.push(record);
+    }
+    Ok((records, None))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use model::{BatchBuilder, Compression, Producer, ProducerId};
+
+    fn decode(
+        bytes: &[u8],
+        offset: i64,
+        aborted: Vec<AbortedTransaction>,
+    ) -> Result<(Vec<ConsumedRecord>, i64), BatchError> {
+        super::decode(bytes, offset, aborted, &mut { DECODED_BYTES_MAX })
+    }
+
+    #[test]
+    fn an_exhausted_budget_stops_inside_a_batch_and_skips_nothing() {
+        let (log, mut budget) = (two_records(10, None, Compression::Gzip), 1);
+        let mut offsets_from = |offset| {
+            let (records, next) = super::decode(&log, offset, Vec::new(), &mut budget).unwrap();
+            (Vec::from_iter(records.iter().map(|record| record.offset)), next)
+        };
+        assert_eq!(offsets_from(10), (vec![10], 11));
+        assert_eq!(offsets_from(11), (vec![], 11));
+    }
 
     fn producer(id: i64) -> Producer {
         Producer { id: ProducerId(id), epoch: 0 }

@@ -1,6 +1,7 @@
 //! What a client says of itself and whom it trusts: Kafka's client properties (`--command-config`), read once.
 
 use crate::client_file::{normalize, parse_client_file, unused};
+use crate::identity_provider::with_jvm_truststore;
 use crate::jaas_file::jaas_section;
 use crate::sasl::Credentials;
 use crate::tokens::{TOKEN_URL, Tokens};
@@ -111,6 +112,12 @@ impl Security {
         self.tls.as_ref().map(Reloadable::reload)
     }
 
+    /// As `Reloadable::is_stale`.
+    #[must_use]
+    pub fn is_tls_stale(&self) -> bool {
+        self.tls.as_ref().is_some_and(Reloadable::is_stale)
+    }
+
     /// Whether the client authenticates with OAUTHBEARER.
     #[must_use]
     pub fn uses_tokens(&self) -> bool {
@@ -173,7 +180,9 @@ impl Security {
             }
         };
         Ok(Self {
-            tls: has_tls.then(|| Reloadable::new(properties, client_config)).transpose()?,
+            tls: has_tls
+                .then(|| Reloadable::new(&with_jvm_truststore(properties.clone()), client_config))
+                .transpose()?,
             login: has_sasl.then(|| login_of(properties)).transpose()?,
         })
     }
@@ -216,10 +225,7 @@ fn login_of(properties: &BTreeMap<String, String>) -> Result<(&'static str, Know
             let login = jaas.as_ref().or(properties.get(TOKEN_URL).map(|_| &empty));
             let login =
                 login.ok_or_else(|| format!("sasl.mechanism=OAUTHBEARER needs {TOKEN_URL}"))?;
-            (
-                "OAUTHBEARER",
-                Known::Bearer(Tokens::of(login, properties, || client_config(properties))?),
-            )
+            ("OAUTHBEARER", Known::Bearer(Tokens::of(login, properties)?))
         }
         _ => return Err(format!("this sasl.mechanism is not supported; use {MECHANISMS}")),
     })

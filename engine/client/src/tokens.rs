@@ -1,11 +1,15 @@
 //! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
 
-use crate::identity_provider::{file_of, is_untrusted, read_file, tls_settings, with_jaas_remedy};
+use crate::identity_provider::{
+    TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, inherited_settings, is_untrusted,
+    read_file, tls_settings, with_jaas_remedy,
+};
 use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
 use auth::oauth::unverified_expiry_ms;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use http::proxy::Proxies;
 use http::{HttpRequest, basic, percent_encoded};
 use model::text::redacted;
 use runtime::clock;
@@ -23,6 +27,8 @@ const LIFETIME_S: f64 = 300.0;
 /// the least lifetime of any token, which bounds the rate of requests to the provider.
 const LIFETIME_MIN_S: f64 = 1.0;
 const LIFETIME_MAX_S: f64 = 365.0 * 86_400.0;
+/// Twice the size of the largest token that a broker accepts.
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
 pub(crate) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 
@@ -43,25 +49,24 @@ enum Source {
     File(PathBuf),
     Endpoint {
         url: String,
-        request: HttpRequest,
+        request: Box<HttpRequest>,
         tls: Arc<ClientConfig>,
-        /// Whether the system's truststore applies if `tls` does not trust the provider.
-        may_use_system_trust: bool,
+        /// The same settings with the system's truststore, for a provider that `tls` does not trust.
+        system_trust: Option<BTreeMap<String, String>>,
     },
 }
 
 impl Tokens {
     /// As Kafka's properties and the login module's options say.
-    pub(crate) fn of(
-        login: &Login,
-        properties: &BTreeMap<String, String>,
-        tls: impl FnOnce() -> Result<Arc<ClientConfig>, String>,
-    ) -> Result<Self, String> {
+    pub(crate) fn of(login: &Login, properties: &BTreeMap<String, String>) -> Result<Self, String> {
         let extension = |(name, value): (&String, &String)| {
             Some((name.strip_prefix("extension_")?.to_owned(), value.clone()))
         };
         let property = |name: &str| properties.get(name).filter(|value| !value.is_empty()).cloned();
         let url = property(TOKEN_URL);
+        url.as_deref()
+            .map_or(Ok(()), check_allowed)
+            .map_err(|why| format!("{TOKEN_URL}: {why}"))?;
         let source = match (url.as_deref().and_then(file_of), url) {
             (Some(path), _) => Source::File(path),
             (None, None) => Self::unsecured(login)?,
@@ -82,15 +87,21 @@ impl Tokens {
                 let header = authorization(&id, &secret, property(URLENCODE).as_deref())?;
                 // Java's clients use only the JAAS options, and librdkafka's files have none.
                 let own = tls_settings(login);
-                let has_truststore =
-                    ["truststore.location", "truststore.certificates", "ca.location", "ca.pem"]
-                        .iter()
-                        .any(|name| property(&format!("ssl.{name}")).is_some());
+                let inherited = own.is_empty().then(|| inherited_settings(properties));
+                let tls = client_config(inherited.as_ref().unwrap_or(&own))?;
+                let mut system_trust = inherited.filter(has_truststore);
+                if let Some(settings) = &mut system_trust {
+                    let is_of_brokers = |name: &str| {
+                        TRUSTSTORE_SETTINGS.contains(&name) || name == "ssl.crl.location"
+                    };
+                    settings.retain(|name, _| !is_of_brokers(name));
+                }
+                let request = request.authorization(header).response_bytes_max(RESPONSE_BYTES_MAX);
                 Source::Endpoint {
                     url: redacted(&url),
-                    request: request.authorization(header),
-                    tls: if own.is_empty() { tls()? } else { client_config(&own)? },
-                    may_use_system_trust: own.is_empty() && has_truststore,
+                    request: Box::new(request.through(Proxies::of(&property)?)),
+                    tls,
+                    system_trust,
                 }
             }
         };
@@ -147,10 +158,12 @@ impl Source {
                 let text = text.map_err(|why| format!("token of {}: {why}", path.display()))?;
                 Ok(briefly(text.trim().to_owned()))
             }
-            Self::Endpoint { url, request, tls, may_use_system_trust } => {
+            Self::Endpoint { url, request, tls, system_trust } => {
                 let mut response = request.clone().send(Some(Arc::clone(tls))).await;
-                if *may_use_system_trust && response.as_ref().is_err_and(|why| is_untrusted(why)) {
-                    response = request.clone().send(None).await;
+                if response.as_ref().is_err_and(|why| is_untrusted(why))
+                    && let Some(Ok(tls)) = system_trust.as_ref().map(client_config)
+                {
+                    response = request.clone().send(Some(tls)).await;
                 }
                 let response = response
                     .map_err(|why| format!("no token from {url}: {}", with_jaas_remedy(why)))?;
@@ -207,9 +220,8 @@ mod tests {
     fn an_unsecured_token_has_its_claims_and_its_time() {
         let options = "unsecuredLoginStringClaim_sub=alice unsecuredLoginListClaim_scope=\"|a|b\" \
                        unsecuredLoginNumberClaim_n=4 unsecuredLoginLifetimeSeconds=60 extension_x=y";
-        let none = || Err(String::new());
-        let tokens = Tokens::of(&login(options), &BTreeMap::new(), none)
-            .unwrap_or_else(|why| panic!("{why}"));
+        let tokens =
+            Tokens::of(&login(options), &BTreeMap::new()).unwrap_or_else(|why| panic!("{why}"));
         assert_eq!(tokens.extensions, [("x".to_owned(), "y".to_owned())]);
         let Source::Unsecured { claims, lifetime_s } = &*tokens.source else {
             panic!("it is unsecured")
@@ -223,8 +235,7 @@ mod tests {
         let expected = json!({"sub": "alice", "scope": ["a", "b"], "n": 4.0, "iat": 5, "exp": 65});
         assert_eq!(read(parts[1]), expected);
         assert!(
-            Tokens::of(&login(""), &BTreeMap::new(), none)
-                .is_err_and(|why| why.contains("endpoint.url"))
+            Tokens::of(&login(""), &BTreeMap::new()).is_err_and(|why| why.contains("endpoint.url"))
         );
     }
 

@@ -1,5 +1,6 @@
 //! The typed configuration of a node. Settings that depend on each other are validated here.
 
+use crate::audit_log::AUDIT_LOG;
 use crate::initial_users::{self, INITIAL_USERS};
 use crate::limits::{FetchSettings, ListenerLimits, QuotaWindows};
 use crate::listeners::{self, ListenerSetting};
@@ -10,7 +11,7 @@ use crate::roles::{ClusterConfig, ControllerConfig, TO_BROKERS, check_addresses}
 use crate::settings::Setting;
 use crate::sources::Sources;
 use crate::standalone::STANDALONE;
-use crate::values::Values;
+use crate::values::{Values, visible_value};
 use auth::authorizer::StandardAuthorizer;
 use client::CommandConfig;
 use coordinator::{
@@ -111,6 +112,8 @@ pub struct Config {
     /// The level at startup. A dynamic value can replace it.
     pub log_level: Level,
     pub log_format: Format,
+    /// The destination of the audit log, if the node has one.
+    pub audit_log: Option<String>,
     pub node_id: BrokerId,
     pub num_partitions: i32,
     pub auto_create_topics: bool,
@@ -198,6 +201,19 @@ impl Config {
         Ok(())
     }
 
+    fn warn_of_unused_security(&self, values: &Values) -> Result<(), String> {
+        let proxies = values.proxies()?;
+        if self.uses_oauth() || self.remote.store.is_some() {
+            proxies.warnings.into_iter().for_each(|text| values.warn(text));
+        }
+        let has_tls = self.served_listeners().any(|(listener, _)| listener.protocol.has_tls());
+        if !has_tls && values.set.keys().any(|name| name.ends_with("ssl.crl.location")) {
+            values
+                .warn("ssl.crl.location restricts no client, because no listener uses TLS.".into());
+        }
+        Ok(())
+    }
+
     /// Builds the settings from names and values; a later value wins.
     ///
     /// # Errors
@@ -221,6 +237,7 @@ impl Config {
         }
         values = values.without_unused_quorum();
         values.drop_tiering_without_store();
+        values.check_jvm_options()?;
         let file = sources.file.as_ref().map(|file| format!("{file}: ")).unwrap_or_default();
         let config = Self::clustered_or_standalone(&values);
         let config = config.map_err(|why| file + &values.redact(&why))?;
@@ -278,6 +295,7 @@ impl Config {
             kafka_metric_names: values.kafka_metric_names()?,
             log_level: values.log_level()?,
             log_format: values.log_format()?,
+            audit_log: Some(get(AUDIT_LOG).to_owned()).filter(|file| !file.is_empty()),
             node_id: BrokerId(number("node.id") as i32),
             num_partitions: number("num.partitions") as i32,
             auto_create_topics: values.flag("auto.create.topics.enable")
@@ -357,6 +375,7 @@ impl Config {
         }
         config.member = member;
         config.key_sets = values.key_sets(config.served_listeners())?;
+        config.warn_of_unused_security(values)?;
         let warnings = values.warnings.borrow().clone();
         Ok(Self { set: values.set.clone(), warnings, ..config })
     }
@@ -409,7 +428,7 @@ impl Config {
         !self.key_sets.is_empty() || !self.token_clients().is_empty()
     }
 
-    /// A setting's value as text, and whether it was set rather than default.
+    /// A setting's value without secrets, and whether it was set rather than default.
     #[must_use]
     pub fn value_of(&self, setting: &Setting) -> (String, bool) {
         let set = self.set.get(setting.name);
@@ -418,9 +437,7 @@ impl Config {
         if setting.name == SYSTEM_ENABLE && self.remote.store.is_some() {
             return ("true".to_owned(), set.is_some());
         }
-        // A URL may hold credentials.
-        let is_url = setting.name.ends_with(".url") || setting.name.ends_with(".endpoint");
-        (if is_url { model::text::redacted(value) } else { value.to_owned() }, set.is_some())
+        (visible_value(setting.name, value).unwrap_or_default(), set.is_some())
     }
 }
 

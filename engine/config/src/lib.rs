@@ -7,10 +7,13 @@
 //! each entry, whatever its source. `config` checks them together and builds the typed `Config`.
 #![forbid(unsafe_code)]
 
+pub mod audit_log;
+mod audit_sink;
 mod config;
 mod environment;
 mod file_encoding;
 mod initial_users;
+mod jvm_restrictions;
 pub mod kafka_settings;
 mod limits;
 mod listener_security;
@@ -39,4 +42,4 @@ pub use remote_storage::RemoteConfig;
 pub use roles::{ClusterConfig, ControllerConfig, InternalTopic};
 pub use settings::{Kind, SETTINGS, Setting};
 pub use sources::Sources;
-pub use values::{is_known, of_listener};
+pub use values::{is_known, of_listener, visible_value};

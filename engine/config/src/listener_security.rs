@@ -1,6 +1,7 @@
 //! The TLS and SASL settings of each listener, this node's own credentials, and the authorizer.
 
 use crate::initial_users;
+use crate::jvm_restrictions::check_login_module;
 use crate::listeners::{ListenerSetting, listener_name, protocol_map};
 use crate::logging::warning;
 use crate::oauth::{JWKS_URL, KeySetConfig, TOKEN_URL, oauth_login};
@@ -10,6 +11,7 @@ use auth::authorizer::StandardAuthorizer;
 use auth::jaas::Login;
 use auth::scram::Hash;
 use client::{Security, jaas_section};
+use http::proxy::{NO_PROXY, PROXY, Proxies};
 use metadata::security::SecurityMetadata;
 use properties::JAAS_FILE;
 use std::collections::BTreeMap;
@@ -143,6 +145,7 @@ impl Values {
                  Kafka's ScramLoginModule or OAuthBearerLoginModule"
             ));
         }
+        entries.iter().try_for_each(check_login_module)?;
         Ok(entries)
     }
 
@@ -181,6 +184,13 @@ impl Values {
         };
         let listener_security = ListenerSecurity::new(*protocol, &settings, on_reload_error)
             .map_err(|why| format!("listener {name} ({}): {why}", protocol.name()))?;
+        let has_crl = !settings["ssl.crl.location"].is_empty();
+        if has_crl && protocol.has_tls() && listener_security.crl_expiry_unix_seconds().is_none() {
+            self.warn(format!(
+                "ssl.crl.location does not restrict the clients of the listener {name}, which asks \
+                 for no certificate; see ssl.client.auth."
+            ));
+        }
         if protocol.has_tls() {
             certificate_warnings(&settings).into_iter().for_each(|text| self.warn(text));
         }
@@ -196,7 +206,13 @@ impl Values {
         for (ListenerSetting { name, .. }, security) in listeners {
             let Some(validator) = security.token_validator().cloned() else { continue };
             let login = oauth_login(self.jaas_entries(name, OAUTH)?);
-            key_sets.push(KeySetConfig::of(name, &self.of_listener(name), &login, validator)?);
+            key_sets.push(KeySetConfig::of(
+                name,
+                &self.of_listener(name),
+                &login,
+                validator,
+                self.proxies()?,
+            )?);
         }
         Ok(key_sets)
     }
@@ -241,6 +257,8 @@ impl Values {
     ) -> Result<Arc<Security>, String> {
         let mut settings = self.of_listener(listener);
         settings.insert("security.protocol".to_owned(), protocol.name().to_owned());
+        settings
+            .extend([PROXY, NO_PROXY].map(|name| (name.to_owned(), self.text(name).to_owned())));
         if protocol.has_sasl() {
             let mechanism = self.text(mechanism_setting);
             if mechanism.is_empty() {
@@ -265,6 +283,10 @@ impl Values {
         }
         let failed = |why| format!("connections to the listener {listener} of other nodes: {why}");
         Security::of(&settings).map(Arc::new).map_err(failed)
+    }
+
+    pub(super) fn proxies(&self) -> Result<Proxies, String> {
+        Proxies::of(&|name| self.set.get(name).cloned())
     }
 
     /// The authorizer, if one is configured.

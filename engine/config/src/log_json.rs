@@ -7,13 +7,13 @@
 use model::text::is_unprintable;
 use std::fmt::Write as _;
 
-/// The object, without a line ending. A key that is already present gets a trailing underscore.
-pub(super) fn object(time: &str, level: &str, component: &str, event: &str) -> String {
+/// The object with the `fixed` fields first, without a line ending. A key that is already present
+/// gets a trailing underscore.
+pub(super) fn object(fixed: &[(&str, &str)], event: &str) -> String {
     let (message, fields) = split(event);
-    let fixed = [("time", time), ("level", level), ("component", component), ("message", message)];
     let fields = fields.iter().map(|(key, value)| (*key, value.as_str()));
     let (mut out, mut keys) = (String::new(), Vec::new());
-    for (key, value) in fixed.into_iter().chain(fields) {
+    for (key, value) in fixed.iter().copied().chain([("message", message)]).chain(fields) {
         let mut key = key.to_owned();
         while keys.contains(&key) {
             key.push('_');
@@ -98,7 +98,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn parsed(event: &str) -> Value {
-        let text = object("t", "INFO", "api", event);
+        let text = object(&[("time", "t"), ("level", "INFO"), ("component", "api")], event);
         assert!(!text.contains(is_unprintable), "{text:?}");
         serde_json::from_str(&text).unwrap()
     }

@@ -213,7 +213,10 @@ fn formatted(level: Level, module: &str, text: &str) -> String {
     let (level, component) = (level.name(), component_of(module));
     match format() {
         Format::Text => format!("{stamp} {level} [{component}] {}\n", printable(text)),
-        Format::Json => log_json::object(&stamp, level, component, text) + "\n",
+        Format::Json => {
+            log_json::object(&[("time", &stamp), ("level", level), ("component", component)], text)
+                + "\n"
+        }
     }
 }
 

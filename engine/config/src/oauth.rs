@@ -2,6 +2,7 @@
 
 use auth::jaas::Login;
 use client::KeySetSource;
+use http::proxy::Proxies;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +43,9 @@ impl KeySetConfig {
         settings: &BTreeMap<String, String>,
         login: &Login,
         validator: Arc<TokenValidator>,
+        proxies: Proxies,
     ) -> Result<Self, String> {
-        let source = KeySetSource::new(&settings[JWKS_URL], login)
+        let source = KeySetSource::new(&settings[JWKS_URL], login, proxies)
             .map_err(|why| format!("listener {listener}: {JWKS_URL}: {why}"))?;
         let duration = |name: &str| {
             let ms = settings[&format!("sasl.oauthbearer.jwks.endpoint.{name}")].parse();

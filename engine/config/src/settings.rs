@@ -4,6 +4,7 @@ use Kind::{Flag, Int, Long, OfTopics, Secret, Text};
 use metadata::log_level::{self, LOG_LEVEL};
 use metadata::topic_settings::{TOPIC_SETTINGS, TopicSetting};
 use model::limits::{PARTITIONS_PER_TOPIC_MAX, SEGMENT_BYTES_MIN};
+use model::secret_settings::is_secret_setting;
 
 pub(super) const INT_MAX: i64 = i32::MAX as i64;
 const MAX: i64 = i64::MAX;
@@ -57,6 +58,14 @@ impl Kind {
     }
 }
 
+/// A text is secret if the table of secret settings has its name.
+const fn kind_of(name: &str, declared: Kind) -> Kind {
+    match declared {
+        Text(placeholder) if is_secret_setting(name) => Secret(placeholder),
+        other => other,
+    }
+}
+
 macro_rules! settings {
     (@alias) => { None };
     (@alias $alias:literal) => { Some($alias) };
@@ -70,7 +79,7 @@ macro_rules! settings {
             name: $name,
             alias: settings!(@alias $($alias)?),
             default: $default,
-            kind: $kind,
+            kind: kind_of($name, $kind),
             about: $about,
         },)*)*];
     };
@@ -94,6 +103,12 @@ settings! {
      created.";
     "broker.rack" = "", Text("RACK"),
     "Rack of this broker. The controller spreads each partition's replicas across racks.";
+    "weir.http.proxy" = "", Text("URL|none"),
+    "HTTP proxy to the identity provider and the object store, as \
+     http://[USER:PASSWORD@]HOST:PORT. If empty, the variables https_proxy and http_proxy apply.";
+    "weir.http.no.proxy" = "", Text("HOST[,...]"),
+    "Domains, addresses and CIDR ranges that are reached without the proxy. If empty, the variable \
+     no_proxy applies.";
     "config.providers" = "", Text("NAME[,...]"),
     "Config providers that resolve placeholders such as ${env:NAME}; each needs \
      config.providers.NAME.class.";
@@ -104,6 +119,9 @@ settings! {
      error and debug.";
     "weir.log.format" = "text", Text("text|json"),
     "Format of the log on standard error. With json, each line is one JSON object.";
+    "weir.audit.log.file" = "", Text("FILE|stdout"),
+    "Destination of the audit log, a JSON stream of authentications, denials, admin changes and \
+     first accesses. If empty, the audit log is off.";
     "weir.metrics.listen" = "", Text("HOST:PORT"),
     "Address of the Prometheus endpoints /metrics and /metrics/groups, and of the health checks \
      /livez, /readyz and /insyncz. If empty, they are disabled.";
@@ -137,26 +155,30 @@ settings! {
      listener.name.NAME.ssl.keystore.location.";
     "ssl.keystore.type" = "JKS", Text("JKS|PKCS12|PEM"),
     "Format of the keystore; the broker detects these three by content.";
-    "ssl.keystore.password" = "", Secret("PASSWORD"),
+    "ssl.keystore.password" = "", Text("PASSWORD"),
     "Password of the keystore file.";
-    "ssl.key.password" = "", Secret("PASSWORD"),
+    "ssl.key.password" = "", Text("PASSWORD"),
     "Password of the private key, if it differs from the keystore password.";
-    "ssl.keystore.certificate.chain" = "", Secret("PEM"),
+    "ssl.keystore.certificate.chain" = "", Text("PEM"),
     "Certificate chain in PEM format, as an alternative to a keystore file.";
     "ssl.certificate.location" = "", Text("FILE"),
     "PEM file with the certificate chain, if the keystore file has only the private key, as in a \
      TLS Secret of Kubernetes.";
-    "ssl.keystore.key" = "", Secret("PEM"),
+    "ssl.keystore.key" = "", Text("PEM"),
     "Private key in PEM format, as an alternative to a keystore file.";
     "ssl.truststore.location" = "", Text("FILE"),
     "Truststore file (JKS, PKCS12 or PEM) for verifying the certificates of clients and other \
      nodes.";
     "ssl.truststore.type" = "JKS", Text("JKS|PKCS12|PEM"),
     "Format of the truststore; the broker detects these three by content.";
-    "ssl.truststore.password" = "", Secret("PASSWORD"),
+    "ssl.truststore.password" = "", Text("PASSWORD"),
     "Password of the truststore file.";
-    "ssl.truststore.certificates" = "", Secret("PEM"),
+    "ssl.truststore.certificates" = "", Text("PEM"),
     "Trusted certificates in PEM format, as an alternative to a truststore file.";
+    "ssl.crl.location" = "", Text("FILE"),
+    "File with certificate revocation lists in PEM or DER. The issuer of each peer's certificate \
+     must have a current list in it. The node reloads the file, and closes the connections of a \
+     revoked client certificate.";
     "ssl.client.auth" = "none", Text("none|requested|required"),
     "Whether clients authenticate with a certificate (mutual TLS).";
     "ssl.principal.mapping.rules" = "DEFAULT", Text("RULE[,...]"),
@@ -175,7 +197,7 @@ settings! {
     "sasl.enabled.mechanisms" = "", Text("NAME[,...]"),
     "SASL mechanisms with which clients may authenticate: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or \
      OAUTHBEARER.";
-    "sasl.jaas.config" = "", Secret("LINE"),
+    "sasl.jaas.config" = "", Text("LINE"),
     "JAAS entry with the PLAIN users (user_alice=\"PASSWORD\") and this node's credentials for \
      other nodes (username and password). It is usually set as \
      listener.name.NAME.plain.sasl.jaas.config.";
@@ -184,7 +206,7 @@ settings! {
      in KAFKA_OPTS.";
     "sasl.server.max.receive.size" = "524288", Int("BYTES", 1, INT_MAX),
     "The largest request that a client may send before it has authenticated.";
-    "weir.initial.scram.users" = "", Secret("USER[,...]"),
+    "weir.initial.scram.users" = "", Text("USER[,...]"),
     "SCRAM users that a new cluster creates once, each as \
      SCRAM-SHA-512=[name=NAME,password=SECRET].";
     "sasl.mechanism.inter.broker.protocol" = "", Text("NAME"),
@@ -231,7 +253,7 @@ settings! {
      token for other nodes.";
     "sasl.oauthbearer.client.credentials.client.id" = "", Text("ID"),
     "This node's client ID at the token endpoint. The default is the JAAS option clientId.";
-    "sasl.oauthbearer.client.credentials.client.secret" = "", Secret("SECRET"),
+    "sasl.oauthbearer.client.credentials.client.secret" = "", Text("SECRET"),
     "This node's client secret. The default is the JAAS option clientSecret.";
     "sasl.oauthbearer.scope" = "", Text("SCOPE"),
     "Scope that this node requests for its token. The default is the JAAS option scope.";
@@ -375,11 +397,11 @@ settings! {
     "weir.remote.storage.credentials" = "auto", Text("SOURCE"),
     "Source of the credentials for the store: auto, settings, environment, web-identity, container \
      or instance. The broker contacts the instance metadata service only with instance.";
-    "weir.remote.storage.access.key.id" = "", Secret("ID"),
+    "weir.remote.storage.access.key.id" = "", Text("ID"),
     "Access key ID for the store.";
-    "weir.remote.storage.secret.access.key" = "", Secret("SECRET"),
+    "weir.remote.storage.secret.access.key" = "", Text("SECRET"),
     "Secret access key for the store.";
-    "weir.remote.storage.session.token" = "", Secret("TOKEN"),
+    "weir.remote.storage.session.token" = "", Text("TOKEN"),
     "Session token, if the access key is temporary.";
     "weir.remote.storage.ca.file" = "", Text("FILE"),
     "PEM file with the certificates that verify the store. If empty, the system's are used.";
@@ -737,6 +759,18 @@ impl Setting {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_table_of_secrets_names_exactly_the_settings_that_look_secret() {
+        for name in model::secret_settings::SECRET_SETTINGS {
+            assert!(Setting::find(name).is_some_and(|one| matches!(one.kind, Secret(_))), "{name}");
+        }
+        // This setting only selects where the keys come from.
+        let others = SETTINGS.iter().filter(|one| one.name != "weir.remote.storage.credentials");
+        for Setting { name, kind, .. } in others {
+            assert!(!matches!(kind, Text(_)) || !model::text::is_secret_name(name), "{name}");
+        }
+    }
 
     #[test]
     fn what_topics_take_over_has_its_topic_setting() {

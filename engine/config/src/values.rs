@@ -61,6 +61,20 @@ const OAUTH_CLASS_REMEDY: &str = "Weir validates only signed JWTs, and cannot lo
     remove the setting, and set sasl.oauthbearer.jwks.endpoint.url to validate tokens or \
     sasl.oauthbearer.token.endpoint.url to obtain them.";
 
+/// The form in which any output may show the value of a setting, with or without a listener's prefix.
+/// It is `None` for a secret setting, and a URL loses its credentials and its query.
+#[must_use]
+pub fn visible_value(name: &str, value: &str) -> Option<String> {
+    let setting = Setting::find(name).or_else(|| of_listener(name));
+    match setting.map(|setting| setting.kind) {
+        Some(Kind::Secret(_)) => None,
+        // A URL may omit its scheme.
+        Some(Kind::Text(form)) if form.starts_with("URL") => Some(redacted(value)),
+        None if value.contains("://") => Some(redacted(value)),
+        _ => Some(value.to_owned()),
+    }
+}
+
 /// One setting as it was given.
 pub(super) struct Entry {
     pub(super) name: String,
@@ -182,12 +196,8 @@ impl Values {
     /// The values that were set, in a form that may leave the machine.
     pub(super) fn redacted(&self) -> BTreeMap<String, String> {
         let entry = |(name, value): (&String, &String)| {
-            let setting = Setting::find(name).or_else(|| of_listener(name));
-            let value = match setting.map(|setting| setting.kind) {
-                Some(Kind::Secret(_)) => REDACTED.to_owned(),
-                _ => redacted(&self.redact(value)),
-            };
-            (name.clone(), value)
+            let visible = visible_value(name, &self.redact(value)).map(|text| redacted(&text));
+            (name.clone(), visible.unwrap_or_else(|| REDACTED.to_owned()))
         };
         self.set.iter().map(entry).collect()
     }

@@ -23,6 +23,8 @@ pub struct Event {
     pub kind: EventKind,
     /// A sentence and its fields.
     pub text: String,
+    /// Whether a client's request caused the change. The text then names that client.
+    pub is_requested: bool,
 }
 
 /// The kinds of events.
@@ -56,7 +58,11 @@ pub(crate) struct Events {
 
 impl Events {
     pub(crate) fn push(&mut self, kind: EventKind, text: String) {
-        self.pending.push(Event { kind, text: text + &self.requester });
+        self.pending.push(Event {
+            kind,
+            text: text + &self.requester,
+            is_requested: !self.requester.is_empty(),
+        });
     }
 
     /// Describes a record that is about to be applied to `state`. New topics, new partitions and

@@ -1,7 +1,8 @@
 //! An HTTP/1.1 client for one endpoint, with keep-alive and timeouts on progress.
 
 use crate::error::{ConnectError, Error};
-use crate::incoming::{Head, Incoming, SharedPool, receive_pool};
+use crate::incoming::{Framing, Head, Incoming, SharedPool, receive_pool};
+use crate::proxy::{Proxies, Proxy};
 use crate::url::Url;
 use runtime::buffer::{ChunkWriter, SharedBytes};
 use runtime::clock::{self, Nanos};
@@ -61,6 +62,7 @@ pub struct Client {
     pub endpoint: Url,
     pub(crate) stall_timeout: Duration,
     tls: Result<Arc<ClientConfig>, String>,
+    proxy: Option<Proxy>,
     pool: SharedPool,
     /// Idle connections with the time at which they expire, oldest first.
     idle: RefCell<Vec<(Connection, Nanos)>>,
@@ -87,12 +89,24 @@ impl Client {
             endpoint,
             stall_timeout: STALL_TIMEOUT,
             tls,
+            proxy: None,
             pool: receive_pool(),
             idle: RefCell::default(),
             open: Rc::default(),
             addresses: RefCell::default(),
             next_address: Cell::default(),
         }
+    }
+
+    /// Uses the proxy that `proxies` has for the endpoint.
+    #[must_use]
+    pub fn through(self, proxies: &Proxies) -> Self {
+        Self { proxy: proxies.of_server(&self.endpoint).cloned(), ..self }
+    }
+
+    /// The proxy that forwards each request. An https endpoint is reached through a tunnel instead.
+    fn forwarding_proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref().filter(|_| !self.endpoint.is_tls)
     }
 
     /// Sends a request once, and returns when the head of the response has arrived.
@@ -111,6 +125,9 @@ impl Client {
             self.stall_timeout + Duration::from_secs((body_bytes / STORED_BYTES_PER_S) as u64);
         let sending = send_all(&connection.stream, head, request.body);
         let head = exchange(sending, incoming.response(), patience).await?;
+        if let Some(proxy) = self.forwarding_proxy().filter(|_| head.status == 407) {
+            return Err(Error::Connect(self.endpoint.to_string(), refusal(proxy, head.status)));
+        }
         Ok(Response {
             head,
             client: self,
@@ -120,7 +137,13 @@ impl Client {
     }
 
     fn head_of(&self, request: &Request<'_>, body_bytes: usize) -> String {
-        let mut head = format!("{} {} HTTP/1.1\r\n", request.method, request.target);
+        let Request { method, target, .. } = request;
+        let mut head = match self.forwarding_proxy() {
+            Some(proxy) => {
+                format!("{method} {}{target} HTTP/1.1\r\n{}", self.endpoint, credentials_of(proxy))
+            }
+            None => format!("{method} {target} HTTP/1.1\r\n"),
+        };
         if request.headers.iter().all(|(name, _)| *name != "host") {
             let _ = write!(head, "host: {}\r\n", self.endpoint.authority());
         }
@@ -153,14 +176,24 @@ impl Client {
 
     async fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         if clock::now() >= self.addresses.borrow().1 {
-            let found = names::resolve(&self.endpoint.host_and_port()).await?;
+            let peer = self.proxy.as_ref().map_or(&self.endpoint, |proxy| &proxy.url);
+            let found = names::resolve(&peer.host_and_port()).await?;
             *self.addresses.borrow_mut() = (found, clock::now() + ADDRESSES_LAST);
         }
         Ok(self.addresses.borrow().0.clone())
     }
 
-    /// Each connection starts at the next address, which spreads the load over the addresses.
     async fn connect(&self) -> Result<Connection, ConnectError> {
+        self.connect_to_any().await.map_err(|cause| match (&self.proxy, &cause) {
+            (Some(proxy), ConnectError::Unreachable(_) | ConnectError::TimedOut(_)) => {
+                ConnectError::Proxy(proxy.url.authority(), cause.to_string())
+            }
+            _ => cause,
+        })
+    }
+
+    /// Each connection starts at the next address, which spreads the load over the addresses.
+    async fn connect_to_any(&self) -> Result<Connection, ConnectError> {
         let counted = Rc::clone(&self.open);
         let addresses = self.resolve().await.map_err(ConnectError::Unreachable)?;
         let first = self.next_address.replace(self.next_address.get().wrapping_add(1));
@@ -190,12 +223,44 @@ impl Client {
         if !self.endpoint.is_tls {
             return Ok(Stream::plain(socket));
         }
+        if let Some(proxy) = &self.proxy {
+            let failed =
+                |error: Error| ConnectError::Proxy(proxy.url.authority(), error.to_string());
+            let status = self.open_tunnel(proxy, &socket).await.map_err(failed)?;
+            if !(200..300).contains(&status) {
+                return Err(refusal(proxy, status));
+            }
+        }
         let name = ServerName::try_from(self.endpoint.host.clone());
         let name = name.map_err(|error| TlsSettings(error.to_string()))?;
         let session = ClientConnection::new(self.tls.clone().map_err(TlsSettings)?, name);
         let session = session.map_err(|error| TlsSettings(error.to_string()))?;
         Stream::within_tls(socket, session.into(), Rc::clone(&self.pool)).await.map_err(Handshake)
     }
+
+    /// Returns the proxy's status. The server sends nothing before the client starts the handshake.
+    async fn open_tunnel(&self, proxy: &Proxy, socket: &Rc<Socket>) -> Result<u16, Error> {
+        let (server, credentials) = (self.endpoint.host_and_port(), credentials_of(proxy));
+        let head = format!("CONNECT {server} HTTP/1.1\r\nhost: {server}\r\n{credentials}\r\n");
+        let stream = Rc::new(Stream::plain(Rc::clone(socket)));
+        send_batch(&stream, &mut vec![SharedBytes::copy_of(head.as_bytes())]).await?;
+        let mut incoming = Incoming::new(stream, Rc::clone(&self.pool));
+        let status = incoming.response().await?.status;
+        incoming.finish();
+        Ok(status)
+    }
+}
+
+/// The header line that authenticates to the proxy, or nothing.
+fn credentials_of(proxy: &Proxy) -> String {
+    let line = |value| format!("proxy-authorization: {value}\r\n");
+    proxy.authorization.as_ref().map(line).unwrap_or_default()
+}
+
+fn refusal(proxy: &Proxy, status: u16) -> ConnectError {
+    let remedy = if status == 407 { "; check the user and the password in its URL" } else { "" };
+    let why = format!("it responded with HTTP status {status}{remedy}");
+    ConnectError::Proxy(proxy.url.authority(), why)
 }
 
 impl Response<'_> {
@@ -238,6 +303,9 @@ impl Response<'_> {
 
     /// Reads the rest of the body.
     pub async fn body(&mut self, bytes_max: usize) -> Result<Vec<u8>, Error> {
+        if matches!(self.head.framing, Framing::Length(length) if length > bytes_max as u64) {
+            return Err(Error::BodyTooLarge(bytes_max));
+        }
         let mut body = Vec::new();
         while let Some(piece) = self.piece().await? {
             if body.len() + piece.len() > bytes_max {

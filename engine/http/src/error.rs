@@ -33,6 +33,8 @@ pub enum ConnectError {
     TlsSettings(String),
     /// The TLS handshake failed.
     Handshake(io::Error),
+    /// The proxy with this authority is unreachable, or opens no tunnel for this reason.
+    Proxy(String, String),
 }
 
 impl ConnectError {
@@ -69,6 +71,7 @@ impl fmt::Display for ConnectError {
         match self {
             Self::Unreachable(error) => error.fmt(out),
             Self::TimedOut(time) => Error::Stalled(*time).fmt(out),
+            Self::Proxy(proxy, why) => write!(out, "the HTTP proxy {proxy} failed: {why}"),
             Self::TlsSettings(why) => out.write_str(why),
             Self::Handshake(error) => write!(out, "the TLS handshake failed: {error}"),
         }

@@ -1,6 +1,6 @@
 //! The only HTTP/1.1 client and server of Weir and loadgen.
 //!
-//! In: URLs, requests and listeners. Out: responses. Never: a secret in an error, a proxy, or a
+//! In: URLs, requests and listeners. Out: responses. Never: a secret in an error, or a
 //! socket or lookup that does not come from `runtime`.
 //!
 //! `client` keeps connections to one server and streams bodies. [`HttpRequest`] adds redirects and
@@ -10,6 +10,7 @@
 pub mod client;
 mod error;
 pub mod incoming;
+pub mod proxy;
 mod request;
 pub mod server;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use crate::client::{Client, Request};
 use crate::error::{ConnectError, Error};
+use crate::proxy::Proxies;
 use crate::url::{Url, percent_encoded};
 use runtime::buffer::SharedBytes;
 use runtime::{clock, timer};
@@ -14,7 +15,10 @@ use std::time::Duration;
 use transport::tls::client_config;
 use transport::{TRUSTSTORE_REMEDY, describe_error};
 
+/// The default limit, which suits a page of metrics.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// A larger body of an error is not read. Parsed JSON takes many times the memory of its text.
+const ERROR_BYTES_MAX: usize = 64 * 1024;
 /// The default time for a request with all its retries and redirects.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const USER_AGENT: &str = concat!("weir/", env!("CARGO_PKG_VERSION"));
@@ -50,6 +54,8 @@ pub struct HttpRequest {
     body: Option<(&'static str, String)>,
     timeout: Duration,
     retries_max: u32,
+    response_bytes_max: usize,
+    proxies: Arc<Proxies>,
     /// Whether the server may have been sent a secret, which its error text could repeat.
     has_secret: bool,
     /// The advice for a certificate that is not trusted.
@@ -78,6 +84,8 @@ impl HttpRequest {
             body: None,
             timeout: TIMEOUT,
             retries_max: RETRIES_MAX,
+            response_bytes_max: RESPONSE_BYTES_MAX,
+            proxies: Arc::default(),
             has_secret,
             trust_remedy: TRUSTSTORE_REMEDY,
         })
@@ -110,6 +118,18 @@ impl HttpRequest {
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Sets the size of the largest body that is accepted.
+    #[must_use]
+    pub fn response_bytes_max(self, response_bytes_max: usize) -> Self {
+        Self { response_bytes_max, ..self }
+    }
+
+    /// Sends the request, and each redirected one, through the proxy for its server.
+    #[must_use]
+    pub fn through(self, proxies: Proxies) -> Self {
+        Self { proxies: Arc::new(proxies), ..self }
     }
 
     /// Disables retries, for a caller that has its own backoff.
@@ -193,7 +213,7 @@ impl HttpRequest {
             None if self.url.is_tls => Ok(client_config(&BTreeMap::new())?),
             None => Err("the URL does not use TLS".to_owned()),
         };
-        let mut client = Client::new(self.url.clone(), tls);
+        let mut client = Client::new(self.url.clone(), tls).through(&self.proxies);
         client.stall_timeout = self.timeout;
         let exchange = Box::pin(self.exchange(&client));
         timer::within(timeout, exchange).await.ok_or_else(|| self.timed_out())
@@ -213,9 +233,11 @@ impl HttpRequest {
         let target = &self.url.target();
         let request = Request { method, target, headers: &headers, body: &body, may_reuse: false };
         let mut response = client.send(&request).await?;
-        let (body, head) = (response.body(RESPONSE_BYTES_MAX).await, &response.head);
+        let is_success = response.head.status < 300;
+        let bytes_max = if is_success { self.response_bytes_max } else { ERROR_BYTES_MAX };
+        let (body, head) = (response.body(bytes_max).await, &response.head);
         // The status of an error response is worth reporting even if its body is truncated.
-        let body = if head.status < 300 { body? } else { body.unwrap_or_default() };
+        let body = if is_success { body? } else { body.unwrap_or_default() };
         let seconds = head.headers.get("retry-after").and_then(|text| text.parse::<u16>().ok());
         Ok(Response {
             status: head.status,

@@ -3,7 +3,7 @@
 use crate::quotas::Quotas;
 use auth::acl::Acl;
 use auth::acls::Acls;
-use auth::scram::{Credential, Hash};
+use auth::scram::{Credential, Hash, Lineage};
 use model::TopicId;
 use rpds::RedBlackTreeMapSync;
 use std::collections::BTreeMap;
@@ -36,9 +36,11 @@ impl SecurityMetadata {
         self.users.contains_key(user)
     }
 
-    /// Adds or replaces a SCRAM credential.
-    pub fn set_credential(&mut self, hash: Hash, user: &str, credential: Credential) {
+    /// Adds a SCRAM credential, or replaces one and continues its lineage.
+    pub fn set_credential(&mut self, hash: Hash, user: &str, mut credential: Credential) {
         let mut credentials = self.users.get(user).cloned().unwrap_or_default();
+        credential.lineage =
+            credentials.get(&hash).map(|old| old.lineage.clone()).unwrap_or_default();
         credentials.insert(hash, credential);
         self.users.insert_mut(user.to_owned(), credentials);
     }
@@ -99,6 +101,7 @@ impl SecurityMetadata {
                     stored_key: record.stored_key.clone(),
                     server_key: record.server_key.clone(),
                     iterations: record.iterations.unsigned_abs(),
+                    lineage: Lineage::default(),
                 };
                 self.set_credential(hash_of(record.mechanism)?, &record.name, credential);
             }
@@ -161,6 +164,21 @@ pub(crate) fn user_record(name: &str, hash: Hash, credential: &Credential) -> Me
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_password_continues_a_credential_unless_a_deletion_came_between() {
+        let (hash, mut users) = (Hash::Sha256, SecurityMetadata::default());
+        let mut apply = |record: MetadataRecord| {
+            users.apply(&record).unwrap();
+            users.credential(hash, "a").cloned()
+        };
+        let password = |salt| user_record("a", hash, &Credential::new(hash, vec![salt], b"", 1));
+        let (first, second) = (apply(password(1)).unwrap(), apply(password(2)).unwrap());
+        let removal = RemoveUserScramCredentialRecord { name: "a".to_owned(), mechanism: 1 };
+        apply(MetadataRecord::RemoveUserScramCredentialRecord(removal));
+        let third = apply(password(3)).unwrap();
+        assert!(second.continues(&first) && !third.continues(&first) && !third.continues(&second));
+    }
 
     #[test]
     fn a_rule_for_a_principal_without_a_type_keeps_no_broker_out() {

@@ -4,6 +4,7 @@ use crate::credential_source::{CREDENTIALS, KEY_SETTINGS, Lookup, Source, endpoi
 use crate::endpoint;
 use crate::object::is_valid_key;
 use http::Url;
+use http::proxy::Proxies;
 use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ pub(crate) struct S3Config {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// The headers with which every PUT asks for server-side encryption.
     pub(crate) encryption: Vec<(&'static str, String)>,
+    pub(crate) proxies: Proxies,
 }
 
 impl StoreConfig {
@@ -63,9 +65,10 @@ impl StoreConfig {
         let get = |name: &str| get(name).and_then(trimmed);
         let Some(url) = get(URL) else { return Ok(None) };
         let uses_env = get(ENDPOINT).is_none() || get(KEY_SETTINGS[0]).is_none();
+        let proxies = Proxies::with_variables(&get, env)?;
         let env = |name: &str| if uses_env { env(name).and_then(trimmed) } else { None };
         let location = match url.split_once("://") {
-            Some(("s3", rest)) => Location::S3(Arc::new(s3_config(rest, &get, &env)?)),
+            Some(("s3", rest)) => Location::S3(Arc::new(s3_config(rest, &get, &env, proxies)?)),
             Some(("file", path)) if path.starts_with('/') => {
                 Location::Directory(directory(path, &get)?)
             }
@@ -120,7 +123,12 @@ fn directory(path: &str, get: Lookup<'_>) -> Result<PathBuf, String> {
     Ok(PathBuf::from(path.into_owned()))
 }
 
-fn s3_config(rest: &str, get: Lookup<'_>, env: Lookup<'_>) -> Result<S3Config, String> {
+fn s3_config(
+    rest: &str,
+    get: Lookup<'_>,
+    env: Lookup<'_>,
+    proxies: Proxies,
+) -> Result<S3Config, String> {
     let rest = rest.strip_suffix('/').unwrap_or(rest);
     if !is_valid_key(rest) {
         return Err(format!(
@@ -165,7 +173,17 @@ fn s3_config(rest: &str, get: Lookup<'_>, env: Lookup<'_>) -> Result<S3Config, S
     }
     let tls = get(CA_FILE).map(trusting).transpose()?;
     let encryption = encryption(get)?;
-    Ok(S3Config { bucket, prefix, endpoint, is_path_style, region, credentials, tls, encryption })
+    Ok(S3Config {
+        bucket,
+        prefix,
+        endpoint,
+        is_path_style,
+        region,
+        credentials,
+        tls,
+        encryption,
+        proxies,
+    })
 }
 
 fn encryption(get: Lookup<'_>) -> Result<Vec<(&'static str, String)>, String> {

@@ -10,6 +10,7 @@ use crate::signing::{AccessKey, is_token, query_of};
 use crate::store::Store;
 use crate::xml::Document;
 use http::client::{Client, Request};
+use http::proxy::Proxies;
 use model::calendar::days_of;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -47,12 +48,15 @@ pub(crate) struct Renewal {
 }
 
 impl Credentials {
-    pub(crate) fn new(source: &Source, store: &Store) -> Self {
+    pub(crate) fn new(source: &Source, store: &Store, proxies: &Proxies) -> Self {
+        // The agents of a container and of an instance issue credentials to whoever connects.
+        let is_remote = matches!(source, Source::Role(_, Role::WebIdentity { .. }));
+        let proxies = if is_remote { proxies } else { &Proxies::default() };
         match source {
             Source::Missing => Self::Missing,
             Source::Fixed(key) => Self::Fixed(Rc::new(key.clone())),
             Source::Role(endpoint, role) => Self::Renewed(Rc::new(Renewal {
-                client: Client::new(endpoint.clone(), store.tls.clone()),
+                client: Client::new(endpoint.clone(), store.tls.clone()).through(proxies),
                 role: role.clone(),
                 current: RefCell::default(),
                 failure: RefCell::default(),

@@ -60,8 +60,9 @@ pub(crate) struct S3 {
 impl S3 {
     pub(crate) fn new(store: Arc<Store>, config: Arc<S3Config>, counters: Arc<Counters>) -> Self {
         Self {
-            client: Client::new(config.endpoint.clone(), store.tls.clone()),
-            credentials: Credentials::new(&config.credentials, &store),
+            client: Client::new(config.endpoint.clone(), store.tls.clone())
+                .through(&config.proxies),
+            credentials: Credentials::new(&config.credentials, &store, &config.proxies),
             reads: Budget::new(CONNECTIONS_MAX / 2),
             uploads: Budget::new(CONNECTIONS_MAX / 4),
             others: Budget::new(CONNECTIONS_MAX / 4),

@@ -19,6 +19,31 @@ pub enum Report<'a> {
         /// The mistake.
         reason: &'a str,
     },
+    /// A peer has proved its identity.
+    Authenticated {
+        /// The name of the controller listener.
+        listener: &'a str,
+        /// The peer's principal and address.
+        who: &'a Identity,
+        /// The SASL mechanism, or `TLS`.
+        mechanism: &'static str,
+    },
+    /// The controller closed a connection because a CRL revokes its certificate.
+    Revoked {
+        /// The peer's principal and address.
+        who: &'a Identity,
+        /// The peer's address.
+        peer: Option<SocketAddr>,
+    },
+    /// The authorizer allowed an operation on the cluster.
+    Allowed {
+        /// The peer, or the client of a forwarded request.
+        who: &'a Identity,
+        /// The API of the request.
+        key: ApiKey,
+        /// The operation that the request needs.
+        operation: Operation,
+    },
     /// A TLS handshake or a SASL authentication failed.
     LoginFailed {
         /// The name of the controller listener.
@@ -76,7 +101,9 @@ mod tests {
 
     #[test]
     fn an_event_waits_for_its_commit_or_is_marked() {
-        let event = |text: &str| vec![Event { kind: EventKind::Change, text: text.to_owned() }];
+        let event = |text: &str| {
+            vec![Event { kind: EventKind::Change, text: text.to_owned(), is_requested: false }]
+        };
         let mut waiting = Uncommitted::default();
         waiting.push(5, event("One."));
         waiting.push(8, event("Two."));

@@ -4,6 +4,7 @@ use crate::bootstrap;
 use crate::connections::InboundConnection;
 use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
+use crate::reports::Report;
 use crate::requests::{Incoming, decide, is_of_clients};
 use crate::voter_changes;
 use crate::voter_registration;
@@ -11,8 +12,8 @@ use crate::voters::key;
 use crate::{describe, disk, opening, peers};
 use auth::acl::{CLUSTER, Kind, Operation};
 use auth::{ANONYMOUS, Identity};
-use controller::Requester;
 use controller::requests::dispatch;
+use controller::{Event, EventKind, Requester};
 use metadata::authorization::to_cluster;
 use metadata::changes::deletion_disabled;
 use metadata::features::{FEATURES, KRAFT_VERSION};
@@ -22,8 +23,9 @@ use raft::{LogEnd, NodeId, VoteRequest as Vote};
 use runtime::buffer::SharedBytes;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
 use runtime::socket::{Listener, Socket};
-use runtime::{clock, spawn, timer};
+use runtime::{clock, race, spawn, timer};
 use std::cell::RefCell;
+use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -81,6 +83,7 @@ const FETCH_MIN: i16 = 15;
 const FRAME_BYTES_MAX: usize = CONTROL_FRAME_BYTES_MAX + 64 * 1024;
 /// Whether it is to stop, and what is due, is looked at so often.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+const REVOCATION_CHECK: Duration = Duration::from_secs(1);
 /// The others hear of the end of a leader within so long, or notice it.
 const RESIGNS_WITHIN: Duration = Duration::from_secs(1);
 
@@ -160,7 +163,24 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
     let visitor = node.visitors.admit(Rc::clone(&socket), clock::now());
     let pool = Rc::new(RefCell::new(ReceivePool::new(64 * 1024, 1)));
     match node.settings.listener_security.open(socket, &pool).await {
-        Ok((stream, login)) => answer_each(&node, &visitor, &stream, peer, login, &told).await,
+        Ok((stream, login)) => {
+            if login.is_by_certificate {
+                report_authenticated(&node, &login, Attempt::TLS.mechanism);
+            }
+            let certificate = login.certificate.clone();
+            let who = Arc::clone(login.who());
+            let revoked = async {
+                let Some(certificate) = certificate else { return pending().await };
+                while !certificate.is_revoked() {
+                    timer::sleep(REVOCATION_CHECK).await;
+                }
+                (node.settings.report)(Report::Revoked { who: &who, peer });
+                // The request in progress still ends, so that no decision is cancelled halfway.
+                stream.shutdown();
+                pending().await
+            };
+            race(answer_each(&node, &visitor, &stream, peer, login, &told), revoked).await;
+        }
         Err(Some(why)) => node.on_login_failed(peer, Attempt::TLS, &why),
         Err(None) => {}
     }
@@ -169,6 +189,11 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
     if let Some((broker, epoch)) = told.broker.get() {
         peers::look_for(&node, broker, epoch).await;
     }
+}
+
+fn report_authenticated(node: &Node, login: &Login, mechanism: &'static str) {
+    let (listener, who) = (&node.settings.listener, login.who());
+    (node.settings.report)(Report::Authenticated { listener, who, mechanism });
 }
 
 async fn answer_each(
@@ -236,6 +261,7 @@ async fn answer_one(
     // Only those are known here that the settings name.
     let credential =
         |hash, user: &str| node.settings.listener_users.credential(hash, user).cloned();
+    let was_authenticating = login.is_authenticating();
     match login.on_frame(frame, credential)? {
         Turn::Passes => {
             let (code, who) = (frame.first_chunk::<2>(), login.who());
@@ -250,7 +276,12 @@ async fn answer_one(
             let answered = answer(node, login.who(), told, frame).await;
             answered.map(|out| (out, None)).map_err(|error| error.to_string())
         }
-        Turn::Answered(out) => Ok((out, None)),
+        Turn::Answered(out) => {
+            if was_authenticating && !login.is_authenticating() {
+                report_authenticated(node, login, login.attempt().mechanism);
+            }
+            Ok((out, None))
+        }
         Turn::Refused(out, why) => {
             timer::sleep(node.settings.listener_security.refuses_after).await;
             Ok((out, Some(why)))
@@ -276,8 +307,9 @@ fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
 /// Like `is_allowed`, and reports a denial.
 fn require(node: &Node, who: &Identity, key: ApiKey, operation: Operation) -> bool {
     let is_allowed = is_allowed(node, who, operation);
-    if !is_allowed {
-        node.on_denied((who, key), operation, (Kind::Cluster, CLUSTER), true);
+    match is_allowed {
+        true => (node.settings.report)(Report::Allowed { who, key, operation }),
+        false => node.on_denied((who, key), operation, (Kind::Cluster, CLUSTER), true),
     }
     is_allowed
 }
@@ -376,12 +408,14 @@ async fn decide_any(
     let may = || to_cluster(key).is_none_or(|operation| require(node, who, key, operation));
     let log_change = |sentence: &str, id: i32, error_code: i16| {
         if error_code == 0 {
-            node.info(&log_event!(
+            let text = log_event!(
                 sentence,
                 controller = id,
                 principal = who.principal,
                 address = who.host
-            ));
+            );
+            let event = Event { kind: EventKind::Change, text, is_requested: true };
+            (node.settings.report)(Report::Decisions(&[event]));
         }
     };
     let error_code = ErrorCode::ClusterAuthorizationFailed.code();

@@ -1,5 +1,6 @@
 //! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
+use crate::ClientCertificate;
 use crate::token_validator::TokenValidator;
 use auth::Identity;
 use auth::oauth::InitialResponse;
@@ -75,6 +76,12 @@ pub struct Login {
     /// The mechanism by which it logged in, and when that ends.
     known: Option<(Mechanism, Option<Nanos>)>,
     has_failed: bool,
+    /// The client's certificate, if a CRL can revoke it.
+    pub certificate: Option<Arc<ClientCertificate>>,
+    /// Whether the principal comes from a client certificate.
+    pub is_by_certificate: bool,
+    /// The SCRAM credential that the last completed exchange proved.
+    credential: Option<Box<Credential>>,
 }
 
 /// The part of an authentication attempt that may be logged.
@@ -131,6 +138,9 @@ impl Login {
             state: State::Idle,
             known: None,
             has_failed: false,
+            certificate: None,
+            is_by_certificate: false,
+            credential: None,
         }
     }
 
@@ -166,6 +176,18 @@ impl Login {
             State::Proving { proof, .. } => proof.rejection(),
             State::Idle => None,
         }
+    }
+
+    /// The mechanism of the last completed SASL exchange.
+    #[must_use]
+    pub fn mechanism(&self) -> Option<Mechanism> {
+        self.known.map(|(mechanism, _)| mechanism)
+    }
+
+    /// The SCRAM credential that the client has proved.
+    #[must_use]
+    pub fn credential(&self) -> Option<&Credential> {
+        self.credential.as_deref()
     }
 
     /// Whether `on_frame` has ended the connection.
@@ -427,6 +449,7 @@ impl Login {
                 let session = limits.into_iter().flatten().min();
                 self.session_lifetime = session.unwrap_or_default();
                 self.known = Some((proof.mechanism(), session.map(|lasts| clock::now() + lasts)));
+                self.credential = proof.credential().cloned().map(Box::new);
                 self.who = Arc::new(Identity { principal, host: self.who.host.clone() });
                 self.state = State::Idle;
                 Ok(answer)

@@ -1,6 +1,9 @@
 //! The TLS versions and cipher suites that the settings enable.
 
+use crate::jvm_options;
 use crate::ssl_settings::{Properties, get};
+use crate::suite_names::{iana_name, openssl_name};
+use properties::JvmOptions;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::version::{TLS12, TLS13};
@@ -19,6 +22,7 @@ pub(crate) fn enabled(
     if let Some(list) = get(properties, "ssl.cipher.suites") {
         provider.cipher_suites = select(&provider.cipher_suites, list)?;
     }
+    jvm_options::restrict(&mut provider, side, &JvmOptions::of_environment()?)?;
     versions
         .retain(|&version| provider.cipher_suites.iter().any(|suite| suite.version() == version));
     Ok((provider, versions))
@@ -87,18 +91,4 @@ fn select(
         ));
     }
     Ok(selected)
-}
-
-fn iana_name(suite: &SupportedCipherSuite) -> String {
-    suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_")
-}
-
-/// Returns OpenSSL's name of a TLS 1.2 suite. OpenSSL uses the IANA names for TLS 1.3.
-fn openssl_name(suite: &SupportedCipherSuite) -> String {
-    let name = iana_name(suite);
-    if suite.version() == &TLS13 {
-        return name;
-    }
-    let name = name.replace("TLS_", "").replace("WITH_", "").replace("AES_", "AES");
-    name.replace("POLY1305_SHA256", "POLY1305").replace('_', "-")
 }

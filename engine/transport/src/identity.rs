@@ -2,16 +2,14 @@
 
 use crate::ssl_settings::{Properties, Source, get};
 use crate::stores::{self, KeyEntry, Purpose};
-use crate::trust::certificate::validity_problem;
-use rustls::SignatureScheme;
+use crate::trust::certificate::Certificate;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::{DistinguishedName, SignatureScheme};
 use std::sync::Arc;
-use x509_cert::Certificate;
-use x509_cert::der::{Decode as _, Encode as _};
 
 const KEY_SETTINGS: [&str; 4] =
     ["ssl.keystore.key", "ssl.keystore.location", "ssl.key.pem", "ssl.key.location"];
@@ -71,7 +69,7 @@ impl Identities {
         }
         // A keystore often keeps an expired entry beside its replacement.
         entries.sort_by_key(|entry| {
-            parsed_chain(entry).next().and_then(|leaf| validity_problem(&leaf)).is_some()
+            parsed_chain(entry).next().and_then(|leaf| leaf.validity_problem()).is_some()
         });
         Ok(Some(Self { label, entries }))
     }
@@ -86,9 +84,7 @@ impl Identities {
         };
         let presented = self.entries.iter().enumerate().filter(is_presented);
         let certificates = presented.flat_map(|(_, entry)| parsed_chain(entry));
-        let expiries =
-            certificates.map(|one| one.tbs_certificate().validity().not_after.to_unix_duration());
-        expiries.min().map(|expiry| expiry.as_secs() as i64)
+        certificates.map(|one| one.not_after as i64).min()
     }
 
     fn able_to_sign(
@@ -100,7 +96,7 @@ impl Identities {
 }
 
 fn parsed_chain(entry: &CertifiedKey) -> impl Iterator<Item = Certificate> {
-    entry.cert.iter().filter_map(|der| Certificate::from_der(der).ok())
+    entry.cert.iter().filter_map(|der| Certificate::parse(der))
 }
 
 /// Pairs a key with its certificate. The check of rustls is not used, because it rejects version 1.
@@ -112,8 +108,7 @@ fn certified_key(entry: KeyEntry) -> Result<CertifiedKey, &'static str> {
     let key = any_supported_type(&key).map_err(|_| UNSUPPORTED_KEY)?;
     let public_key = key.public_key().ok_or(UNSUPPORTED_KEY)?;
     let leaf = certificates.iter().position(|certificate| {
-        let parsed = webpki::anchor_from_trusted_cert(certificate);
-        parsed.is_ok_and(|parsed| webpki::spki_for_anchor(&parsed) == public_key)
+        Certificate::parse(certificate).is_some_and(|one| one.has_key(&public_key))
     });
     let leaf = certificates.remove(leaf.ok_or(MISMATCH)?);
     Ok(CertifiedKey::new(chain_of(leaf, certificates), key))
@@ -125,9 +120,7 @@ fn chain_of(
     others: Vec<CertificateDer<'static>>,
 ) -> Vec<CertificateDer<'static>> {
     let subject_and_issuer = |der: &CertificateDer<'_>| {
-        let certificate = Certificate::from_der(der).ok()?;
-        let fields = certificate.tbs_certificate();
-        Some([fields.subject(), fields.issuer()].map(|name| name.to_string().to_lowercase()))
+        Certificate::parse(der).map(|certificate| [certificate.subject, certificate.issuer])
     };
     let names: Option<Vec<_>> = others.iter().map(subject_and_issuer).collect();
     let (Some([_, issuer]), Some(names)) = (subject_and_issuer(&leaf), names) else {
@@ -155,8 +148,8 @@ impl ResolvesClientCert for Identities {
     /// Prefers an entry whose issuer the server lists as trusted.
     fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let is_listed = |certificate: Certificate| {
-            let issuer = certificate.tbs_certificate().issuer().to_der();
-            issuer.is_ok_and(|issuer| issuers.contains(&issuer.as_slice()))
+            let issuer = DistinguishedName::in_sequence(&certificate.issuer.content);
+            issuers.contains(&issuer.as_ref())
         };
         self.able_to_sign(schemes).min_by_key(|entry| !parsed_chain(entry).any(is_listed)).cloned()
     }

@@ -6,7 +6,11 @@
 
 pub mod authenticator;
 mod cipher_suites;
+mod client_certificate;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod identity;
+mod jvm_options;
 pub mod listener_security;
 mod mapping_rules;
 pub mod names;
@@ -16,12 +20,14 @@ mod remedies;
 mod ssl_settings;
 mod stores;
 mod stream;
+mod suite_names;
 #[cfg(test)]
 mod tests;
 pub mod tls;
 pub mod token_validator;
 mod trust;
 
+pub use client_certificate::ClientCertificate;
 pub use protocol::Protocol;
 pub use reload::Reloadable;
 pub use remedies::{TRUSTSTORE_REMEDY, describe_error};

@@ -4,7 +4,8 @@ use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
 use crate::tls::{ListenerTls, listener_tls};
 use crate::token_validator::TokenValidator;
-use crate::{Protocol, Reloadable, Stream};
+use crate::trust::time::{date, now};
+use crate::{ClientCertificate, Protocol, Reloadable, Stream};
 use auth::jaas::Login as Jaas;
 use auth::sasl_server::{Mechanism, Mechanisms};
 use auth::{ANONYMOUS, Identity};
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// Who has not shaken hands by then goes.
@@ -34,6 +36,8 @@ pub struct ListenerSecurity {
     /// Present if the listener enables OAUTHBEARER.
     tokens: Option<Arc<TokenValidator>>,
     limits: LoginLimits,
+    /// Set once `check_ready` has succeeded.
+    has_been_ready: Arc<AtomicBool>,
     /// Who gives a wrong password hears of it after so long.
     pub refuses_after: Duration,
     /// Is told why a new certificate is not taken up.
@@ -72,6 +76,7 @@ impl ListenerSecurity {
             sasl: sasl.map(Arc::new),
             tokens: tokens.map(Arc::new),
             limits: LoginLimits::of(properties),
+            has_been_ready: Arc::default(),
             refuses_after: ms("connection.failed.authentication.delay.ms"),
         })
     }
@@ -86,6 +91,46 @@ impl ListenerSecurity {
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
         self.tls.as_ref().map(|tls| tls.reload())
+    }
+
+    /// As `Reloadable::is_stale`.
+    #[must_use]
+    pub fn is_tls_stale(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_stale())
+    }
+
+    /// The time at which the first of the listener's CRLs expires, in seconds since the Unix epoch.
+    #[must_use]
+    pub fn crl_expiry_unix_seconds(&self) -> Option<u64> {
+        let tls = self.tls.as_ref()?.current();
+        Some(tls.revoking_truststore()?.revocation_lists.as_ref()?.expiry())
+    }
+
+    /// Describes the problem and its remedy if one of the listener's CRLs has expired.
+    #[must_use]
+    pub fn expired_crl(&self) -> Option<String> {
+        let expiry = self.crl_expiry_unix_seconds().filter(|expiry| *expiry < now())?;
+        Some(format!(
+            "a CRL in ssl.crl.location expired at {}, so the listener rejects the certificates of \
+             its CA; replace the file",
+            date(expiry)
+        ))
+    }
+
+    /// Fails until the listener has been able to authenticate clients. A later outage does not
+    /// count, because it would take every node out of service at once, with all its listeners.
+    ///
+    /// # Errors
+    /// The listener has never had an OAuth key, or never had current CRLs.
+    pub fn check_ready(&self) -> Result<(), String> {
+        if self.tokens.as_ref().is_some_and(|tokens| !tokens.has_had_keys()) {
+            return Err("it has not loaded an OAuth key set yet".to_owned());
+        }
+        if !self.has_been_ready.load(Relaxed) {
+            self.expired_crl().map_or(Ok(()), Err)?;
+            self.has_been_ready.store(true, Relaxed);
+        }
+        Ok(())
     }
 
     /// The earliest expiry in the certificate chain that the listener presents now, in seconds
@@ -122,14 +167,18 @@ impl ListenerSecurity {
                 })?
             }
         };
-        // With SASL it is whoever logs in.
-        let certificate = stream.certificate().filter(|_| !self.protocol.has_sasl());
-        let principal = match certificate {
+        let chain = stream.peer_chain();
+        let certificate = self.tls.as_ref().map(|tls| ClientCertificate::verify(tls, &chain));
+        // On a SASL listener, the SASL exchange decides the principal.
+        let principal = match chain.first().filter(|_| !self.protocol.has_sasl()) {
             None => ANONYMOUS.to_owned(),
-            Some(certificate) => format!("User:{}", self.names.name(&owner_of(&certificate)?)?),
+            Some(certificate) => format!("User:{}", self.names.name(&owner_of(certificate)?)?),
         };
         let who = Identity { principal, host: host.unwrap_or_default() };
-        Ok((stream, Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, who)))
+        let mut login = Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, who);
+        login.certificate = certificate.transpose()?.flatten().map(Arc::new);
+        login.is_by_certificate = !chain.is_empty() && !self.protocol.has_sasl();
+        Ok((stream, login))
     }
 }
 

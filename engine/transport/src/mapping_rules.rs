@@ -35,8 +35,8 @@ impl NameRules {
     /// # Errors
     /// A rule is malformed, or its pattern uses unsupported syntax.
     pub fn read(text: &str) -> Result<Self, String> {
-        let is_separator = |c: char| c == ',' || c.is_whitespace();
-        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let is_separator = |c: char| c == ',' || c <= ' ';
+        let (mut rules, mut rest) = (Vec::new(), properties::trim(text));
         while !rest.is_empty() {
             let invalid =
                 |reason: &str| format!("{SETTING}: rule {} is invalid; {reason}", rules.len() + 1);
@@ -115,6 +115,11 @@ fn translate_pattern(java: &str) -> Result<String, &'static str> {
                     pattern.push(c);
                 }
                 pattern.extend(chars.next());
+                continue;
+            }
+            // Java knows more line terminators, which its dot does not match.
+            '.' if !is_in_class && !java.contains("(?s") => {
+                pattern.push_str("[^\\n\\r\u{85}\u{2028}\u{2029}]");
                 continue;
             }
             '[' if is_in_class => {
@@ -211,6 +216,13 @@ mod tests {
             let name = NameRules::read(rules).unwrap().name("CN=Ann,OU=Dev");
             assert_eq!(name.ok().as_deref(), expected, "{rules}");
         }
+    }
+
+    #[test]
+    fn a_dot_matches_no_line_terminator_of_java() {
+        let rules = NameRules::read("RULE:^CN=([a-z]*).*$/$1/").unwrap();
+        assert_eq!(rules.name("CN=admin 2").as_deref(), Ok("admin"));
+        assert!("\n\r\u{85}\u{2028}".chars().all(|c| rules.name(&format!("CN=admin{c}")).is_err()));
     }
 
     #[test]

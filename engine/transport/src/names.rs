@@ -1,71 +1,73 @@
 //! The subject of a certificate as a distinguished name, formatted as Java formats it.
 
 pub use crate::mapping_rules::NameRules;
+use crate::trust::certificate::Certificate;
+use crate::trust::distinguished_name::{Attribute, COMMON_NAME};
 use rustls::pki_types::CertificateDer;
-use std::fmt::Write as _;
-use x509_cert::Certificate;
-use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::asn1::{Ia5StringRef, PrintableStringRef, TeletexStringRef, Utf8StringRef};
-use x509_cert::der::{Decode as _, Encode as _};
 
-/// The attributes that have a name in RFC 2253; others are written by number.
-const NAMED: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
+/// The attributes that have a keyword in RFC 2253. Others appear with their object identifier.
+const KEYWORDS: [(&[u8], &str); 9] = [
+    (COMMON_NAME, "CN"),
+    (&[0x55, 4, 6], "C"),
+    (&[0x55, 4, 7], "L"),
+    (&[0x55, 4, 8], "ST"),
+    (&[0x55, 4, 9], "STREET"),
+    (&[0x55, 4, 10], "O"),
+    (&[0x55, 4, 11], "OU"),
+    (b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x19", "DC"),
+    (b"\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x01", "UID"),
 ];
 
-/// The owner's name as RFC 2253 has it: the last attribute first.
+/// The subject in the form of RFC 2253, with the most specific attribute first.
 ///
 /// # Errors
-/// It cannot be read.
+/// The certificate is malformed.
 pub fn owner_of(certificate: &CertificateDer<'_>) -> Result<String, String> {
-    let read = Certificate::from_der(certificate);
-    let read = read.map_err(|error| format!("the peer's certificate cannot be read: {error}"))?;
-    let mut parts = Vec::new();
-    for together in read.tbs_certificate().subject().iter_rdn() {
-        let each: Vec<String> = together.iter().map(attribute).collect();
-        parts.push(each.join("+"));
-    }
-    parts.reverse();
-    Ok(parts.join(","))
+    let part = |all: &Vec<Attribute>| {
+        Some(all.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
+    };
+    let parts = Certificate::parse(certificate)
+        .and_then(|parsed| parsed.subject.parts.iter().rev().map(part).collect::<Option<Vec<_>>>());
+    Ok(parts.ok_or("the peer's certificate is malformed")?.join(","))
 }
 
-fn attribute(one: &AttributeTypeAndValue) -> String {
-    let number = one.oid.to_string();
-    let named = NAMED.iter().find(|(known, _)| *known == number);
-    let value = &one.value;
-    let text = Utf8StringRef::try_from(value).map(|text| text.as_str().to_owned());
-    let text = text.or_else(|_| PrintableStringRef::try_from(value).map(|text| text.to_string()));
-    let text = text.or_else(|_| Ia5StringRef::try_from(value).map(|text| text.to_string()));
-    let text = text.or_else(|_| TeletexStringRef::try_from(value).map(|text| text.to_string()));
-    match (named, text) {
-        (Some((_, name)), Ok(text)) => format!("{name}={}", escaped(&text)),
-        _ => {
-            let mut written = format!("{number}=#");
-            for byte in value.to_der().unwrap_or_default() {
-                let _ = write!(written, "{byte:02x}");
-            }
-            written
-        }
-    }
+fn attribute(one: &Attribute) -> Option<String> {
+    let hex = || String::from_iter(one.encoded.iter().map(|byte| format!("{byte:02x}")));
+    Some(match (KEYWORDS.iter().find(|(id, _)| *id == one.id), one.utf8()) {
+        (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(text)),
+        _ => format!("{}=#{}", dotted(&one.id)?, hex()),
+    })
+}
+
+/// An object identifier in dotted form. A padded encoding is rejected, because it would give a
+/// second spelling to an attribute that name constraints compare by its bytes.
+fn dotted(id: &[u8]) -> Option<String> {
+    let arc = |bytes: &[u8]| {
+        (bytes[0] != 0x80 && bytes.last()? & 0x80 == 0).then_some(())?;
+        let append = |arc: u128, byte: &u8| Some(arc.checked_mul(128)? | u128::from(byte & 0x7f));
+        bytes.iter().try_fold(0, append)
+    };
+    let mut arcs = id.split_inclusive(|byte| byte & 0x80 == 0).map(arc);
+    let first = arcs.next()??;
+    let root = (first / 40).min(2);
+    arcs.try_fold(format!("{root}.{}", first - 40 * root), |text, arc| {
+        Some(format!("{text}.{}", arc?))
+    })
 }
 
 fn escaped(text: &str) -> String {
-    let last = text.chars().count().saturating_sub(1);
+    let blank = [' ', '\r'];
+    let inner =
+        text.len() - text.trim_start_matches(blank).len()..text.trim_end_matches(blank).len();
     let mut written = String::new();
-    for (at, letter) in text.chars().enumerate() {
-        let at_end = letter == ' ' && (at == 0 || at == last);
-        if at_end || ",=+<>#;\"\\".contains(letter) {
-            written.push('\\');
+    for (at, letter) in text.char_indices() {
+        match letter {
+            '\0' => written.push_str("\\00"),
+            _ if !inner.contains(&at) || ",=+<>#;\"\\".contains(letter) => {
+                written.extend(['\\', letter]);
+            }
+            _ => written.push(letter),
         }
-        written.push(letter);
     }
     written
 }

@@ -1,74 +1,97 @@
-//! Reloads TLS configuration when its files change, so that certificates can be renewed without a
-//! restart.
+//! Reloads TLS configuration when its files change, so that certificates and CRLs can be renewed
+//! without a restart.
+//!
+//! The lock protects only the exchange of a pointer, and no thread holds it while it reads a file.
+#![allow(clippy::disallowed_types)]
 
 use crate::ssl_settings::LOCATIONS;
 use runtime::clock::{self, Nanos};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-/// The files are looked at so often, when somebody needs what was made of them.
+/// `now` checks the files at most once in this time. Unusable files are read again after it.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// Builds the reloadable value from the settings.
 type Make<T> = fn(&BTreeMap<String, String>) -> Result<Arc<T>, String>;
-/// The modification time and length of each watched file.
-type Stamp = Vec<Option<(SystemTime, u64)>>;
+/// The inode, length and change time of each watched file. A copy can preserve the modification time.
+type Stamp = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// A value that is built from files and rebuilt when they change.
 pub struct Reloadable<T> {
     properties: BTreeMap<String, String>,
     make: Make<T>,
-    first: Version<T>,
+    state: Mutex<State<T>>,
+    /// Increases after each replacement of the value.
+    version: AtomicU64,
 }
 
-/// An entry in the append-only list of loaded values, which threads read without a lock. The list
-/// stays short, because a certificate lasts for weeks.
-struct Version<T> {
+struct State<T> {
     value: Arc<T>,
+    /// The files as the last attempt to build the value found them.
     stamp: Stamp,
-    looked_at: AtomicU64,
-    next: OnceLock<Box<Self>>,
-}
-
-impl<T> Version<T> {
-    fn new(value: Arc<T>, stamp: Stamp) -> Self {
-        Self { value, stamp, looked_at: clock::now().0.into(), next: OnceLock::new() }
-    }
+    /// The error of that attempt, and the time of the next one.
+    failure: Option<(String, Nanos)>,
+    looked_at: Nanos,
 }
 
 fn stamp_of(properties: &BTreeMap<String, String>) -> Stamp {
     let files = LOCATIONS.iter().filter_map(|name| properties.get(*name));
     let stamp = |file: &String| {
-        let found = std::fs::metadata(PathBuf::from(file)).ok()?;
-        Some((found.modified().ok()?, found.len()))
+        let found = std::fs::metadata(file).ok()?;
+        Some((found.ino(), found.len(), found.ctime(), found.ctime_nsec()))
     };
     files.filter(|file| !file.is_empty()).map(stamp).collect()
 }
 
 impl<T> Reloadable<T> {
-    /// Makes it for the first time.
+    /// Builds the first value.
     ///
     /// # Errors
-    /// As `make` says.
+    /// The error of `make`.
     pub fn new(properties: &BTreeMap<String, String>, make: Make<T>) -> Result<Self, String> {
-        // Before it is read: what changes meanwhile is noticed.
+        // The stamp comes first, so that a change during the read is noticed later.
         let stamp = stamp_of(properties);
-        let first = Version::new(make(properties)?, stamp);
-        Ok(Self { properties: properties.clone(), make, first })
+        let state =
+            State { value: make(properties)?, stamp, failure: None, looked_at: clock::now() };
+        Ok(Self { properties: properties.clone(), make, state: state.into(), version: 0.into() })
     }
 
-    /// What there is now. If it cannot be made anew the last one goes on, and `tell` is told why.
-    pub fn now(&self, tell: impl FnOnce(&str)) -> Arc<T> {
-        let looked_at = Nanos(self.last().looked_at.load(Ordering::Relaxed));
+    fn state(&self) -> MutexGuard<'_, State<T>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The value, without a check of the files.
+    pub(crate) fn current(&self) -> Arc<T> {
+        Arc::clone(&self.state().value)
+    }
+
+    /// A number that differs after the value has been replaced.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(SeqCst)
+    }
+
+    /// The value, after a reload if the files have not been checked recently. If they are unusable,
+    /// the previous value stays in use and `report` gets the cause.
+    pub fn now(&self, report: impl FnOnce(&str)) -> Arc<T> {
+        let looked_at = self.state().looked_at;
         if clock::now() >= looked_at + LOOK_EVERY
             && let Err(why) = self.reload()
         {
-            tell(&why);
+            report(&why);
         }
-        Arc::clone(&self.last().value)
+        self.current()
+    }
+
+    /// Whether `reload` would read the files.
+    pub fn is_stale(&self) -> bool {
+        let (stamp, now) = (stamp_of(&self.properties), clock::now());
+        let mut state = self.state();
+        state.looked_at = now;
+        stamp != state.stamp || state.failure.as_ref().is_some_and(|(_, retry_at)| now >= *retry_at)
     }
 
     /// Rebuilds the value if one of its files has changed, and returns whether it did.
@@ -76,23 +99,17 @@ impl<T> Reloadable<T> {
     /// # Errors
     /// The changed files are unusable. The previous value stays in use.
     pub fn reload(&self) -> Result<bool, String> {
-        let last = self.last();
-        last.looked_at.store(clock::now().0, Ordering::Relaxed);
+        if !self.is_stale() {
+            return self.state().failure.clone().map_or(Ok(false), |(why, _)| Err(why));
+        }
         let stamp = stamp_of(&self.properties);
-        if stamp == last.stamp {
-            return Ok(false);
-        }
-        let value = (self.make)(&self.properties)?;
-        last.next.get_or_init(|| Box::new(Version::new(value, stamp)));
+        let (made, mut state) = ((self.make)(&self.properties), self.state());
+        state.stamp = stamp;
+        state.failure = made.as_ref().err().map(|why| (why.clone(), clock::now() + LOOK_EVERY));
+        let previous = std::mem::replace(&mut state.value, made?);
+        self.version.fetch_add(1, SeqCst);
+        drop((state, previous));
         Ok(true)
-    }
-
-    fn last(&self) -> &Version<T> {
-        let mut last = &self.first;
-        while let Some(next) = last.next.get() {
-            last = next;
-        }
-        last
     }
 }
 

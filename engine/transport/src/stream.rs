@@ -113,11 +113,10 @@ impl Stream {
         &self.socket
     }
 
-    /// The certificate that the other end has shown.
-    #[must_use]
-    pub fn certificate(&self) -> Option<CertificateDer<'static>> {
-        let session = self.tls.as_ref()?.session.borrow();
-        session.peer_certificates()?.first().map(|shown| shown.clone().into_owned())
+    /// The peer's certificate chain, with its own certificate first. It is empty without one.
+    pub(crate) fn peer_chain(&self) -> Vec<CertificateDer<'static>> {
+        let chain = |tls: &Tls| tls.session.borrow().peer_certificates().map(<[_]>::to_vec);
+        self.tls.as_ref().and_then(chain).unwrap_or_default()
     }
 
     /// Sends all `pieces` in order; the vector comes back empty for reuse.

@@ -21,10 +21,13 @@ pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<Client
     let verification =
         choice(properties, "enable.ssl.certificate.verification", &["true", "false", "1", "0"])?;
     let verifies_chain = !matches!(verification, Some("false" | "0"));
+    let algorithms = provider.signature_verification_algorithms;
     let verifier = ServerVerifier {
         verifies_host_name: verifies_host_name(properties)?,
-        truststore: verifies_chain.then(|| Truststore::of_client(properties)).transpose()?,
-        algorithms: provider.signature_verification_algorithms,
+        truststore: verifies_chain
+            .then(|| Truststore::of_client(properties, algorithms))
+            .transpose()?,
+        algorithms,
     };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&versions)
@@ -49,6 +52,15 @@ pub fn server_config(properties: &BTreeMap<String, String>) -> Result<Arc<Server
 pub(crate) struct ListenerTls {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) expiry_unix_seconds: Option<i64>,
+    /// Present if the listener asks clients for a certificate.
+    truststore: Option<Arc<Truststore>>,
+}
+
+impl ListenerTls {
+    /// The truststore, if the listener checks client certificates against CRLs.
+    pub(crate) fn revoking_truststore(&self) -> Option<&Truststore> {
+        self.truststore.as_deref().filter(|truststore| truststore.revocation_lists.is_some())
+    }
 }
 
 pub(crate) fn listener_tls(properties: &Properties) -> Result<Arc<ListenerTls>, String> {
@@ -63,18 +75,22 @@ pub(crate) fn listener_tls(properties: &Properties) -> Result<Arc<ListenerTls>, 
     let builder = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&versions)
         .map_err(|error| format!("ssl.enabled.protocols: {error}"))?;
-    let builder = match choice(properties, "ssl.client.auth", &["none", "requested", "required"])? {
-        None | Some("none") => builder.with_no_client_auth(),
-        Some(mode) => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
-            truststore: Truststore::of_listener(properties)?,
-            is_required: mode == "required",
-            algorithms,
+    let mode = choice(properties, "ssl.client.auth", &["none", "requested", "required"])?;
+    let truststore = match mode {
+        None | Some("none") => None,
+        Some(_) => Some(Arc::new(Truststore::of_listener(properties, algorithms)?)),
+    };
+    let builder = match truststore.clone() {
+        None => builder.with_no_client_auth(),
+        Some(truststore) => builder.with_client_cert_verifier(Arc::new(ClientVerifier {
+            truststore,
+            is_required: mode == Some("required"),
         })),
     };
     let expiry_unix_seconds = identities.expiry_unix_seconds();
     let mut config = builder.with_cert_resolver(Arc::new(identities));
     config.ignore_client_order = get(properties, "ssl.cipher.suites").is_some();
-    Ok(Arc::new(ListenerTls { config: Arc::new(config), expiry_unix_seconds }))
+    Ok(Arc::new(ListenerTls { config: Arc::new(config), expiry_unix_seconds, truststore }))
 }
 
 /// Returns one line for each reason why peers will reject a listener's own certificates.

@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_types)]
 
 use crate::ssl_settings::{Properties, get};
-use auth::oauth::{KeySet, Rejection, TokenRules, ValidToken, is_key_missing};
+use auth::oauth::{KeySet, KeySetError, Rejection, TokenRules, ValidToken, is_key_missing};
 use runtime::{clock, timer};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -22,6 +22,8 @@ const FETCH_POLL: Duration = Duration::from_millis(50);
 pub struct TokenValidator {
     rules: TokenRules,
     keys: Mutex<Arc<KeySet>>,
+    /// Whether a fetch has ever returned a usable key.
+    has_had_keys: AtomicBool,
     /// Whether a token has named an unknown key since the last fetch started.
     is_fetch_wanted: AtomicBool,
     fetches_started: AtomicU64,
@@ -38,7 +40,8 @@ impl TokenValidator {
                         sasl.oauthbearer.jwks.endpoint.url to the identity provider's key set"
                 .to_owned());
         }
-        let audiences = text("expected.audience").unwrap_or_default().split(',').map(str::trim);
+        let audiences =
+            text("expected.audience").unwrap_or_default().split(',').map(properties::trim);
         let skew_s = text("clock.skew.seconds").and_then(|text| text.parse::<u32>().ok());
         let rules = TokenRules {
             audiences: audiences.filter(|one| !one.is_empty()).map(str::to_owned).collect(),
@@ -61,6 +64,7 @@ impl TokenValidator {
         Ok(Self {
             rules,
             keys: Mutex::default(),
+            has_had_keys: AtomicBool::new(false),
             is_fetch_wanted: AtomicBool::new(false),
             fetches_started: AtomicU64::new(0),
             fetches_finished: AtomicU64::new(0),
@@ -72,6 +76,10 @@ impl TokenValidator {
     #[must_use]
     pub fn keys(&self) -> Arc<KeySet> {
         Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn has_had_keys(&self) -> bool {
+        self.has_had_keys.load(SeqCst)
     }
 
     pub(crate) fn validate(&self, token: &str) -> Result<ValidToken, Rejection> {
@@ -106,16 +114,23 @@ impl TokenValidator {
     /// Replaces the keys with the result of `fetch`. Only one task may call this.
     ///
     /// # Errors
-    /// The fetch failed, and the previous keys stay in use.
+    /// The fetch failed, and the previous keys stay in use; or the provider publishes no usable
+    /// key, and the listener has none either.
     pub async fn refresh(
         &self,
-        fetch: impl Future<Output = Result<KeySet, String>>,
+        fetch: impl Future<Output = Result<KeySet, KeySetError>>,
     ) -> Result<(), String> {
         self.is_fetch_wanted.store(false, SeqCst);
         self.fetches_started.fetch_add(1, SeqCst);
-        let result = fetch.await.map(|keys| {
+        let (keys, result) = match fetch.await {
+            Ok(keys) => (Some(keys), Ok(())),
+            Err(KeySetError::NoUsableKey(why)) => (Some(KeySet::default()), Err(why)),
+            Err(KeySetError::Unavailable(why)) => (None, Err(why)),
+        };
+        if let Some(keys) = keys {
             *self.keys.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(keys);
-        });
+        }
+        self.has_had_keys.fetch_or(result.is_ok(), SeqCst);
         self.fetches_failed.fetch_add(u64::from(result.is_err()), SeqCst);
         self.fetches_finished.fetch_add(1, SeqCst);
         result

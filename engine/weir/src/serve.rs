@@ -153,6 +153,7 @@ pub(crate) fn run(args: &ArgMatches) -> ExitCode {
         }
     };
     let result = server::run(config, Box::new(ready));
+    config::audit_log::flush();
     logging::flush();
     result.map_or_else(|why| fail(1, format, &why), |()| ExitCode::SUCCESS)
 }

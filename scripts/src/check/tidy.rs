@@ -16,8 +16,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("engine/wire", &["model"]),
     ("engine/properties", &[]),
     ("engine/auth", &[]),
-    ("engine/transport", &["model", "runtime", "wire", "auth"]),
-    ("engine/http", &["runtime", "transport"]),
+    ("engine/transport", &["model", "runtime", "wire", "auth", "properties"]),
+    ("engine/http", &["runtime", "transport", "properties"]),
     ("engine/storage", &["model", "runtime"]),
     ("engine/partition", &["model"]),
     (
@@ -103,6 +103,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "engine/config",
         &[
+            "http",
             "auth",
             "object_store",
             "client",

@@ -34,12 +34,16 @@
 {{- $standalone := `zookeeper\..*|weir\.(standalone|shards\.as\.brokers|shadow\..*)` -}}
 {{- $listeners := `(advertised\.)?listeners|listener\.security\.protocol\.map|controller\.listener\.names|inter\.broker\.listener\.name|security\.inter\.broker\.protocol|weir\.metrics\.listen|listener\.name\.(internal|controller)\.(ssl|sasl)\..*` -}}
 {{- $managed := printf `^(%s|%s|%s|%s|config\.providers.*)$` $storage $identity $standalone $listeners -}}
+{{- /* The test `reference` generates the next line from the table of secret settings. */ -}}
+{{- $secret := `(^|\.)(sasl\.jaas\.config|sasl\.oauthbearer\.client\.credentials\.client\.secret|ssl\.key\.password|ssl\.keystore\.certificate\.chain|ssl\.keystore\.key|ssl\.keystore\.password|ssl\.truststore\.certificates|ssl\.truststore\.password|weir\.initial\.scram\.users|weir\.remote\.storage\.access\.key\.id|weir\.remote\.storage\.secret\.access\.key|weir\.remote\.storage\.session\.token)$` -}}
 {{- $security := `password|jaas|login\.config|scram\.users|ssl\.(key|trust|ca\.|certificate)|sasl\.(enabled\.)?mechanism|^authorizer\.class\.name$|^super\.users$` -}}
 {{- range $name, $value := .Values.settings -}}
   {{- if regexMatch $security (lower $name) -}}
     {{- fail (printf "settings: %s is a secret or a security setting that the chart manages; use the values tls and sasl" $name) -}}
-  {{- else if regexMatch `secret\.access\.key$|session\.token$` (lower $name) -}}
-    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; use objectStore.existingSecret" $name) -}}
+  {{- else if regexMatch $secret (lower $name | replace "_" "." | replace "-" ".") -}}
+    {{- fail (printf "settings: %s is a secret, which a ConfigMap would expose; remove it, and use objectStore.existingSecret for the keys of a store" $name) -}}
+  {{- else if regexMatch `^([a-zA-Z0-9]+://)?[^/@:]+:[^@]+@` (toString $value) -}}
+    {{- fail (printf "settings: %s has a password, which a ConfigMap would expose; remove it from the URL" $name) -}}
   {{- else if and (eq $name "weir.remote.storage.ca.file") ($.Values.objectStore).caSecret -}}
     {{- fail (printf "settings: objectStore.caSecret sets %s; remove it" $name) -}}
   {{- else if regexMatch $managed (lower $name) -}}

@@ -140,8 +140,7 @@ impl Scan<'_> {
                 break;
             }
             self.page.scanned_records += 1;
-            self.scanned_bytes += size_of_val(&record) + size_of_val(&*record.headers);
-            self.scanned_bytes += fields(&record).map(<[u8]>::len).sum::<usize>();
+            self.scanned_bytes += record.memory_bytes();
             if self.query.search.as_ref().is_none_or(|text| contains(&record, text)) {
                 range.matches.push_back(record);
             }

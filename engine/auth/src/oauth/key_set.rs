@@ -41,6 +41,22 @@ pub(super) fn is_supported(algorithm: &str) -> bool {
         || EDWARDS_ALGORITHMS.contains(&algorithm)
 }
 
+/// Why there is no key set.
+#[derive(Debug, PartialEq, Eq)]
+pub enum KeySetError {
+    /// The source is unreachable, or its content is not a key set. That says nothing about its keys.
+    Unavailable(String),
+    /// The provider publishes a key set without a usable key, which withdraws all earlier keys.
+    NoUsableKey(String),
+}
+
+impl std::fmt::Display for KeySetError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::Unavailable(why) | Self::NoUsableKey(why)) = self;
+        out.write_str(why)
+    }
+}
+
 /// The public keys with which an identity provider's tokens are verified.
 #[derive(Default)]
 pub struct KeySet {
@@ -58,28 +74,33 @@ impl KeySet {
     ///
     /// # Errors
     /// The text is not a key set, or has no usable key.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, KeySetError> {
+        use KeySetError::{NoUsableKey, Unavailable};
         if text.len() > KEY_SET_BYTES_MAX {
-            return Err("the key set is larger than 1 MiB".to_owned());
+            return Err(Unavailable("the key set is larger than 1 MiB".to_owned()));
         }
         let document: Value =
             serde_json::from_str(text.trim_start_matches('\u{feff}')).unwrap_or_default();
         let Some(entries) = document["keys"].as_array() else {
-            return Err(match document["jwks_uri"].is_string() {
-                true => "the content is an OpenID configuration, whose jwks_uri names the key set",
-                false => "the content is not a JSON Web Key Set",
-            }
-            .to_owned());
+            return Err(Unavailable(
+                match document["jwks_uri"].is_string() {
+                    true => {
+                        "the content is an OpenID configuration, whose jwks_uri names the key set"
+                    }
+                    false => "the content is not a JSON Web Key Set",
+                }
+                .to_owned(),
+            ));
         };
         let keys: Vec<Key> = entries.iter().filter_map(Key::parse).take(KEYS_MAX + 1).collect();
         match keys.len() {
-            0 => {
-                Err("the key set has no usable signing key (RSA with 2,048 to 8,192 bits, P-256, \
+            0 => Err(NoUsableKey(
+                "the key set has no usable signing key (RSA with 2,048 to 8,192 bits, P-256, \
                       P-384, P-521 or Ed25519)"
-                    .to_owned())
-            }
+                    .to_owned(),
+            )),
             1..=KEYS_MAX => Ok(Self { keys }),
-            _ => Err(format!("the key set has more than {KEYS_MAX} signing keys")),
+            _ => Err(NoUsableKey(format!("the key set has more than {KEYS_MAX} signing keys"))),
         }
     }
 

@@ -10,5 +10,5 @@ mod tests;
 mod validator;
 
 pub use initial_response::InitialResponse;
-pub use key_set::{KEY_SET_BYTES_MAX, KeySet};
+pub use key_set::{KEY_SET_BYTES_MAX, KeySet, KeySetError};
 pub use validator::{Rejection, TokenRules, ValidToken, is_key_missing, unverified_expiry_ms};

@@ -39,7 +39,7 @@ fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> Str
 }
 
 fn key_set(keys: &[Value]) -> Result<KeySet, String> {
-    KeySet::parse(&json!({"keys": keys}).to_string())
+    KeySet::parse(&json!({"keys": keys}).to_string()).map_err(|error| error.to_string())
 }
 
 fn outcome(rules: &TokenRules, token: &str, keys: &KeySet) -> Result<u64, String> {

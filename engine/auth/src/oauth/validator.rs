@@ -56,6 +56,13 @@ fn object(part: &str) -> Option<Value> {
     serde_json::from_slice(&decode(part)?).ok().filter(Value::is_object)
 }
 
+/// Removes the ASCII white space around a subject, as Kafka does. Kafka also removes control
+/// characters there, which would give a second spelling to a name, so those are rejected.
+fn user_name(subject: &str) -> Option<&str> {
+    let name = subject.trim_matches([' ', '\t', '\n', '\x0b', '\x0c', '\r']);
+    (name.trim_matches(|c| c <= ' ') == name).then_some(name)
+}
+
 /// A NumericDate in milliseconds. The conversion saturates.
 fn time_ms(claim: &Value) -> Option<i64> {
     claim.as_f64().map(|seconds| (seconds * 1000.0) as i64)
@@ -97,7 +104,7 @@ impl<'t> Unverified<'t> {
             return Ok(());
         }
         Err(match () {
-            () if keys.keys.is_empty() => "the node has not been able to fetch the key set yet",
+            () if keys.keys.is_empty() => "the node has no usable key of the identity provider",
             () if self.key_id.is_none() || self.candidates(keys).next().is_none() => UNKNOWN_KEY,
             () if verifiers().next().is_none() => "the token's algorithm does not fit its key",
             () => "the token's signature is invalid",
@@ -135,7 +142,7 @@ impl TokenRules {
         let token = Unverified::parse(token).map_err(anonymous)?;
         token.verify(keys).map_err(anonymous)?;
         let claims = object(token.payload).ok_or_else(|| anonymous(MALFORMED))?;
-        let subject = claims[&self.subject_claim].as_str().map(str::trim);
+        let subject = claims[&self.subject_claim].as_str().and_then(user_name);
         let subject = subject.filter(|name| (1..=SUBJECT_BYTES_MAX).contains(&name.len()));
         let subject = subject.map(str::to_owned).ok_or_else(|| {
             anonymous(&format!("the token has no user name in its claim {}", self.subject_claim))

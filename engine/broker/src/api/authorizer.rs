@@ -6,7 +6,7 @@
 use crate::network::request::{Request, RequestPrincipal};
 use crate::observe::audit;
 use auth::acl::{CLUSTER, Kind, Operation};
-use config::logging::{self, Level};
+use config::audit_log;
 use controller::requests::ControllerRequest;
 use metadata::authorization::{Permits, Withheld};
 use metadata::image::MetadataImage;
@@ -55,7 +55,7 @@ pub(crate) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
 
 /// The permissions of one request's principal. All checks use the same snapshot of the ACLs.
 pub(crate) struct Authorizer {
-    /// `None`: everything.
+    /// `None` if no authorizer checks the request and no audit log records it.
     looked_up: Option<(Arc<RequestPrincipal>, Arc<SecurityMetadata>)>,
     api_key: i16,
     /// A hash of the last denied operation, or 0 before the first. A handler may repeat one check
@@ -72,7 +72,8 @@ impl Clone for Authorizer {
 
 impl Authorizer {
     pub(crate) fn of(request: &Request, image: impl FnOnce() -> Arc<MetadataImage>) -> Self {
-        let asker = request.asker.as_ref().filter(|asker| asker.guard.is_some());
+        let asker =
+            request.asker.as_ref().filter(|asker| asker.guard.is_some() || audit_log::is_enabled());
         Self {
             looked_up: asker.map(|asker| (Arc::clone(asker), Arc::clone(&image().secured))),
             api_key: request.payload.first_chunk().map_or(-1, |code| i16::from_be_bytes(*code)),
@@ -82,25 +83,25 @@ impl Authorizer {
 
     /// Whether there is anything that somebody may not.
     pub(crate) fn are_bounded(&self) -> bool {
-        self.looked_up.is_some()
+        self.looked_up.as_ref().is_some_and(|(asker, _)| asker.guard.is_some())
     }
 
     fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let Some((asker, known)) = &self.looked_up else { return true };
-        let guard = asker.guard.as_ref().expect("looked at when it was made");
-        guard.allows(&known.acls, &asker.who, operation, (kind, name))
+        let guard = asker.guard.as_ref();
+        guard.is_none_or(|guard| guard.allows(&known.acls, &asker.who, operation, (kind, name)))
     }
 
     /// Like `may`, and reports the decision.
     fn require(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let is_allowed = self.may(operation, kind, name);
-        if self.are_bounded() && (!is_allowed || logging::is_enabled(Level::Debug)) {
+        if self.looked_up.is_some() && (!is_allowed || audit::reports_allowed()) {
             self.report(is_allowed, operation, kind, name);
         }
         is_allowed
     }
 
-    #[cold]
+    #[inline(never)]
     fn report(&self, is_allowed: bool, operation: Operation, kind: Kind, name: &str) {
         let Some((asker, _)) = &self.looked_up else { return };
         let Some(key) = ApiKey::from_code(self.api_key) else { return };
@@ -140,7 +141,7 @@ impl Authorizer {
         &self,
         names: impl Iterator<Item = &'n String>,
     ) -> Result<(), ErrorCode> {
-        let mut names = names.take_while(|_| self.are_bounded());
+        let mut names = names.take_while(|_| self.looked_up.is_some());
         names.try_for_each(|name| self.topic(Operation::Describe, name))
     }
 
@@ -172,7 +173,7 @@ impl Authorizer {
     /// Whether there is a topic that it may write to: who writes nowhere needs no producer id.
     pub(crate) fn write_anywhere(&self) -> Result<(), ErrorCode> {
         let Some((asker, known)) = &self.looked_up else { return Ok(()) };
-        let guard = asker.guard.as_ref().expect("looked at when it was made");
+        let Some(guard) = &asker.guard else { return Ok(()) };
         let may = guard.allows_any(&known.acls, &asker.who, Operation::Write, Kind::Topic);
         allowed(may, ErrorCode::ClusterAuthorizationFailed)
             .or_else(|_| self.cluster(Operation::IdempotentWrite))
@@ -186,7 +187,7 @@ impl Authorizer {
         operation: Operation,
         topics: impl Iterator<Item = TopicRef<'t>>,
     ) -> Arc<MetadataImage> {
-        if !self.are_bounded() {
+        if self.looked_up.is_none() {
             return image;
         }
         let (mut hidden, mut last) = (BTreeSet::new(), None);
@@ -196,7 +197,7 @@ impl Authorizer {
                 // `why_unseen` reports a denial, when the response needs the error.
                 if !self.may(operation, Kind::Topic, &topic.name) {
                     hidden.insert(topic.id);
-                } else if logging::is_enabled(Level::Debug) {
+                } else if audit::reports_allowed() {
                     self.report(true, operation, Kind::Topic, &topic.name);
                 }
             }
@@ -226,7 +227,7 @@ impl Authorizer {
         all: &mut Vec<T>,
         check: impl Fn(&Self, &T) -> Result<(), ErrorCode>,
     ) -> Vec<(T, ErrorCode)> {
-        if !self.are_bounded() {
+        if self.looked_up.is_none() {
             return Vec::new();
         }
         let (mut allowed, mut refused) = (Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 //! Changes of the cluster metadata are logged by the controller instead.
 
 use crate::network::request::Request;
+use config::audit_log::{self, Kind};
 use config::logging::{Level, event, limited, line, put_field};
 use metadata::image::MetadataImage;
 use model::{ErrorCode, TopicRef};
@@ -17,7 +18,14 @@ fn with_requester(mut text: String, request: &Request) -> String {
 
 /// Logs a change that an administrator's request has made. `text` comes from `event!`.
 pub(crate) fn admin_change(request: &Request, text: String) {
-    line(Level::Info, module_path!(), &with_requester(text, request));
+    let text = with_requester(text, request);
+    line(Level::Info, module_path!(), &text);
+    audit_log::record(Kind::AdminChange, || text);
+}
+
+/// Audits such a change, if the node's log gets its line elsewhere.
+pub(crate) fn audit_admin_change(request: &Request, text: String) {
+    audit_log::record(Kind::AdminChange, || with_requester(text, request));
 }
 
 /// Logs the first rejected partition of each topic and error. The rate limit is per error and

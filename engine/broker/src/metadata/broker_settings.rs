@@ -4,7 +4,7 @@
 use crate::shard::node::{Node, ServedListener};
 use config::kafka_settings::{Class, KAFKA_SETTINGS};
 use config::listeners::Endpoint;
-use config::{Kind, SETTINGS, Setting, of_listener};
+use config::{Kind, SETTINGS, Setting, of_listener, visible_value};
 use metadata::alterations::{RESOURCE_BROKER, read_setting, setting_of};
 use metadata::effective_config::Source;
 use metadata::image::{DynamicValue, MetadataImage};
@@ -115,12 +115,12 @@ pub(crate) fn unapplied(image: &MetadataImage) -> impl Iterator<Item = String> {
 fn of_listeners(node: &Node) -> impl Iterator<Item = DescribeConfigsEntry> {
     node.config.set.iter().filter_map(|(name, value)| {
         let setting = of_listener(name)?;
-        let is_sensitive = matches!(setting.kind, Kind::Secret(_));
+        let value = visible_value(name, value);
         Some(DescribeConfigsEntry {
             name: name.clone(),
-            value: (!is_sensitive).then(|| value.clone()),
+            is_sensitive: value.is_none(),
+            value,
             read_only: true,
-            is_sensitive,
             config_source: Source::Broker.code(),
             config_type: type_of(setting),
             ..Default::default()
@@ -160,7 +160,7 @@ fn put_dynamic(
         entry.config_source = source_of(set);
         entry.read_only = false;
         entry.is_sensitive = is_secret(name, &set.value);
-        entry.value = Some(set.value.clone()).filter(|_| !entry.is_sensitive);
+        entry.value = visible_value(name, &set.value).filter(|_| !entry.is_sensitive);
         if synonyms {
             let (name, value, source) = (name.clone(), entry.value.clone(), entry.config_source);
             entry.synonyms.insert(0, DescribeConfigsSynonym { name, value, source });

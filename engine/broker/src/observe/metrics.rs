@@ -178,6 +178,17 @@ pub const METRICS: &[Metric] = &[
         "api",
         "Requests in which the authorizer denied at least one operation.",
     ),
+    counter("weir_audit_events_total", "", "Events written to the audit log."),
+    counter(
+        "weir_audit_events_dropped_total",
+        "",
+        "Audit events that were lost because the destination was too slow or failed.",
+    ),
+    gauge(
+        "weir_crl_expiry_seconds",
+        "listener",
+        "Seconds until the first of the listener's CRLs expires; negative once it has.",
+    ),
     gauge(
         "weir_certificate_expiry_seconds",
         "listener",
@@ -607,11 +618,12 @@ pub const KAFKA_ALIASES: &[KafkaAlias] = &[
 ];
 
 /// Escapes a text for use as a label value. Control characters are shown as text, because pages are
-/// also read in terminals.
+/// also read in terminals. Different texts get different labels.
 pub(crate) fn label(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
+    for (at, character) in text.char_indices() {
         match character {
+            '\\' if text[at + 1..].starts_with("u{") => escaped.push_str("\\\\u{5c}"),
             '\\' | '"' => escaped.extend(['\\', character]),
             '\n' => escaped.push_str("\\n"),
             control if model::text::is_unprintable(control) => {

@@ -72,12 +72,25 @@ impl SecurityCounts {
             let api = key.api().name;
             let _ = writeln!(out, "weir_requests_denied_total{{api=\"{api}\"}} {count}");
         }
-        put_header(out, "weir_certificate_expiry_seconds");
-        for ((name, security), _) in &all {
-            if let Some(expiry) = security.certificate_expiry_unix_seconds() {
-                let (name, left) = (super::metrics::label(name), expiry - clock::unix_ms() / 1000);
-                let _ =
-                    writeln!(out, "weir_certificate_expiry_seconds{{listener=\"{name}\"}} {left}");
+        let (written, dropped) = config::audit_log::counts();
+        for (metric, count) in
+            [("weir_audit_events_total", written), ("weir_audit_events_dropped_total", dropped)]
+        {
+            put_header(out, metric);
+            let _ = writeln!(out, "{metric} {count}");
+        }
+        let expiries: [(&str, fn(&ListenerSecurity) -> Option<i64>); 2] = [
+            ("weir_crl_expiry_seconds", |one| Some(one.crl_expiry_unix_seconds()? as i64)),
+            ("weir_certificate_expiry_seconds", ListenerSecurity::certificate_expiry_unix_seconds),
+        ];
+        for (metric, expiry_of) in expiries {
+            put_header(out, metric);
+            for ((name, security), _) in &all {
+                if let Some(expiry) = expiry_of(security) {
+                    let (name, left) =
+                        (super::metrics::label(name), expiry - clock::unix_ms() / 1000);
+                    let _ = writeln!(out, "{metric}{{listener=\"{name}\"}} {left}");
+                }
             }
         }
         let of_oauth: [(&str, fn(&TokenValidator) -> u64); 3] = [

@@ -3,18 +3,24 @@
 use crate::quotas::meters::{Meter, Meters, Sharers, now_ms};
 use config::QuotaWindows;
 use metadata::quotas::{QuotaKind, Quotas};
-use runtime::clock;
+use runtime::{clock, timer};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 /// One percent of a second of a thread's time.
 const PERCENT_NS: f64 = 1e7;
 /// The quotas that users and client ids can have, in the order of their discriminants.
 const KINDS: [QuotaKind; 4] =
     [QuotaKind::Produce, QuotaKind::Fetch, QuotaKind::Request, QuotaKind::ControllerMutation];
+
+/// A member that has received records must be able to acknowledge them before their locks expire.
+/// Its next request serves the rest of the throttle time.
+const DELIVERY_THROTTLE_MS_MAX: u32 = 500;
+const RESERVATION_RETRY: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The client whose request this thread is running, if its request time is limited.
@@ -111,6 +117,32 @@ impl ClientQuotas {
         })
     }
 
+    /// Reserves a part of the allowance for a share fetch, because acquired records cannot be
+    /// withheld afterwards. Returns `None`, and throttles the fetch, if nothing is left.
+    pub(crate) async fn reserve_fetch(&self, wanted: usize) -> Option<Reservation<'_>> {
+        let Some(Limit { per_second, meter }) = self.limit(QuotaKind::Fetch) else {
+            return Some(Reservation { client: self, bytes: wanted });
+        };
+        loop {
+            let reserved = meter.with_rate(|rate| {
+                let left = rate.allowance(*per_second, now_ms())?;
+                // Each fetch may exceed its part by a batch, so few of them run at once.
+                let is_free = rate.reserved <= left / 2.0;
+                let bytes = wanted.min((left / 2.0) as usize).max(1);
+                rate.reserved += if is_free { bytes as f64 } else { 0.0 };
+                Ok(is_free.then_some(bytes))
+            });
+            match reserved {
+                Ok(Some(bytes)) => return Some(Reservation { client: self, bytes }),
+                Ok(None) => timer::sleep(RESERVATION_RETRY).await,
+                Err(throttle_ms) => {
+                    self.fetch_throttle_ms.store(throttle_ms, Relaxed);
+                    return None;
+                }
+            }
+        }
+    }
+
     /// Marks the fetch in progress as an authorized follower's, to which no client quota applies.
     pub(crate) fn on_replica_fetch(&self) {
         self.is_replica_fetch.store(true, Relaxed);
@@ -135,6 +167,31 @@ impl ClientQuotas {
 
     fn has_time_limit(&self) -> bool {
         self.limit(QuotaKind::Request).is_some()
+    }
+}
+
+/// The bytes that one share fetch may acquire. Dropping it returns them to the allowance.
+pub(crate) struct Reservation<'a> {
+    client: &'a ClientQuotas,
+    pub(crate) bytes: usize,
+}
+
+impl Reservation<'_> {
+    /// Records the bytes that the fetch has acquired.
+    pub(crate) fn settle(self, bytes: usize) {
+        let limit = self.client.limit(QuotaKind::Fetch).filter(|_| bytes > 0);
+        let Some(Limit { per_second, meter }) = limit else { return };
+        let debt_ms =
+            meter.with_rate(|rate| rate.record_acquired(bytes as f64, *per_second, now_ms()));
+        self.client.fetch_throttle_ms.store(debt_ms.min(DELIVERY_THROTTLE_MS_MAX), Relaxed);
+    }
+}
+
+impl Drop for Reservation<'_> {
+    fn drop(&mut self) {
+        if let Some(limit) = self.client.limit(QuotaKind::Fetch) {
+            limit.meter.with_rate(|rate| rate.reserved -= self.bytes as f64);
+        }
     }
 }
 

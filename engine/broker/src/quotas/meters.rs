@@ -224,8 +224,10 @@ fn labels_of(kind: QuotaKind, sharers: Sharers<'_>) -> String {
     let shown = |name: Option<&str>| {
         let name = name.unwrap_or_default();
         let Some((end, _)) = name.char_indices().nth(NAME_CHARS_MAX) else { return label(name) };
-        // The suffix keeps two long names from becoming one series.
-        format!("{}...{:08x}", label(&name[..end]), model::crc32c::checksum(name.as_bytes()))
+        // The suffix keeps two long names from becoming one series. A client could match a CRC.
+        let digest = auth::scram::Hash::Sha256.mac(b"label", name.as_bytes());
+        let suffix = String::from_iter(digest[..8].iter().map(|byte| format!("{byte:02x}")));
+        format!("{}...{suffix}", label(&name[..end]))
     };
     let (user, client_id) = (shown(sharers.user), shown(sharers.client_id));
     let ip = sharers.address.map(|address| address.to_string()).unwrap_or_default();

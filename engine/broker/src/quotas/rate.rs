@@ -30,11 +30,23 @@ pub(crate) struct SampledRate {
     /// The sum of all samples.
     total: f64,
     pace: Option<Pace>,
+    /// The bytes that share fetches in progress may still add.
+    pub(super) reserved: f64,
+    /// A limit, and the time at which it has earned all that share fetches have acquired. This
+    /// outlasts the samples, because every member of a group could otherwise repeat an excess.
+    earned: Option<(f64, f64)>,
 }
 
 impl SampledRate {
     pub(crate) fn new(windows: QuotaWindows) -> Self {
-        Self { windows, samples: VecDeque::new(), total: 0.0, pace: None }
+        Self {
+            windows,
+            samples: VecDeque::new(),
+            total: 0.0,
+            pace: None,
+            reserved: 0.0,
+            earned: None,
+        }
     }
 
     /// Adds usage.
@@ -77,6 +89,35 @@ impl SampledRate {
         let Some(pace) = &mut self.pace else { return 0 };
         pace.free_ms = pace.free_ms.max(now_ms as f64) + amount / (PACE_FACTOR * limit) * 1000.0;
         (pace.free_ms - now_ms as f64 - PACE_SLACK_MS).clamp(0.0, f64::from(i32::MAX)) as u32
+    }
+
+    fn earned_ms(&self, limit: f64, now_ms: u64) -> f64 {
+        let burst_ms = (self.windows.count - 1).max(1) * self.windows.length_ms;
+        let earned = self.earned.filter(|(of, _)| *of == limit).map(|(_, at_ms)| at_ms);
+        earned.unwrap_or(f64::MIN).max(now_ms as f64 - burst_ms as f64)
+    }
+
+    /// The amount that a share fetch may acquire now, or else the time until it may acquire some.
+    /// It is at least 1, so that other consumers of the same quota cannot starve a share group.
+    pub(crate) fn allowance(&mut self, limit: f64, now_ms: u64) -> Result<f64, u32> {
+        let credit_ms = now_ms as f64 - self.earned_ms(limit, now_ms);
+        if credit_ms < 0.0 {
+            return Err((-credit_ms).ceil().min(f64::from(i32::MAX)) as u32);
+        }
+        self.expire(now_ms);
+        let left = limit * self.span_ms(now_ms) as f64 / 1000.0 - self.total;
+        Ok(left.min(limit * credit_ms / 1000.0).max(1.0))
+    }
+
+    /// Records what a share fetch has acquired, and returns the time until the next one may.
+    pub(crate) fn record_acquired(&mut self, amount: f64, limit: f64, now_ms: u64) -> u32 {
+        self.record(amount, now_ms);
+        let mut earned_ms = self.earned_ms(limit, now_ms) + amount / limit * 1000.0;
+        if let throttle_ms @ 1.. = self.throttle_ms(0.0, limit, now_ms) {
+            earned_ms = earned_ms.max(now_ms as f64 + f64::from(throttle_ms));
+        }
+        self.earned = Some((limit, earned_ms));
+        self.allowance(limit, now_ms).err().unwrap_or(0)
     }
 
     /// The measured usage per second.
@@ -123,6 +164,21 @@ mod tests {
         assert_eq!(rate.throttle_ms(250.0, 100.0, 5400), 2100);
         assert_eq!(rate.throttle_ms(f64::MAX, 1e-300, 5400), i32::MAX as u32);
         assert!(!rate.is_empty(15_999) && rate.is_empty(16_000));
+    }
+
+    #[test]
+    fn members_that_exceed_the_allowance_by_a_batch_stay_within_the_quota_together() {
+        for batch in [100.0, 5000.0, 50_000.0] {
+            let (mut rate, mut delivered) = (SampledRate::new(DEFAULT), 0.0);
+            for now_ms in (0..1_000_000).step_by(10) {
+                if rate.allowance(1000.0, now_ms).is_ok() {
+                    rate.record_acquired(batch, 1000.0, now_ms);
+                    delivered += batch;
+                }
+            }
+            assert!((850.0..1070.0).contains(&(delivered / 1000.0)), "{batch}: {delivered}");
+            assert!(rate.allowance(1e9, 1_000_000).is_ok(), "a new limit ends the debt");
+        }
     }
 
     #[test]

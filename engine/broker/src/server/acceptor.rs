@@ -154,7 +154,10 @@ impl Acceptor {
     async fn close_revoked(self: Rc<Self>, shard: Rc<Shard>) {
         loop {
             shard.security_watch.until_changed(shard.security_watch.version()).await;
-            self.peers.borrow().values().for_each(|peer| peer.access.check(&shard, &peer.socket));
+            self.peers
+                .borrow()
+                .values()
+                .for_each(|peer| peer.access.check_credential(&shard, &peer.socket));
         }
     }
 
@@ -203,6 +206,7 @@ impl Acceptor {
             shard.fetch_sessions.evict_if_slots_are_taken();
             let is_short = shard.other_answer_memory.take_was_short();
             for peer in self.peers.borrow().values() {
+                peer.access.check_certificate(&peer.socket);
                 let receives = peer.socket.receives();
                 if peer.receives.replace(receives) == receives {
                     peer.socket.interrupt();

@@ -320,7 +320,9 @@ where
         let throttling = &self.pipeline.throttling;
         // A large request holds memory that others need, so the request after it waits instead.
         let waits = self.large.is_none() && throttling.muted_until().is_some();
-        (!waits || throttling.until_unmuted(self.stream.socket(), &self.login).await)
+        let idle_max =
+            || self.shard.node.config.listener_limits[usize::from(self.listener)].idle_max;
+        (!waits || throttling.until_unmuted(self.stream.socket(), &self.login, idle_max()).await)
             && !self.access.is_revoked()
     }
 
@@ -468,7 +470,8 @@ fn asker_of(shard: &Shard, listener: u16, login: &Login) -> Option<Arc<RequestPr
     let is_plain = config.listener_security[usize::from(listener)].protocol == Protocol::Plaintext;
     let (who, guard) = (Arc::clone(login.who()), config.guard.clone());
     let counts = Arc::clone(&shard.node.security);
-    (guard.is_some() || !is_plain).then(|| Arc::new(RequestPrincipal { who, guard, counts }))
+    (guard.is_some() || !is_plain || config.audit_log.is_some())
+        .then(|| Arc::new(RequestPrincipal { who, guard, counts }))
 }
 
 /// Waits until a request may begin. False: its client has gone meanwhile.

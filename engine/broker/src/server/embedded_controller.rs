@@ -4,6 +4,7 @@
 use crate::observe::audit::{self, CONTROLLER as COMPONENT};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
+use auth::acl::{CLUSTER, Kind};
 use config::listeners::Endpoint;
 use config::logging::{Level, event, limited, line};
 use config::{Config, ControllerConfig};
@@ -85,6 +86,13 @@ fn log(report: Report<'_>) {
         }),
         Report::LoginFailed { listener, peer, attempt, reason } => {
             audit::login_failed(listener, peer, attempt, reason);
+        }
+        Report::Authenticated { listener, who, mechanism } => {
+            audit::authenticated(listener, who, mechanism);
+        }
+        Report::Revoked { who, peer } => audit::certificate_revoked(who, peer),
+        Report::Allowed { who, key, operation } => {
+            audit::access(who, key, operation, (Kind::Cluster, CLUSTER));
         }
         Report::Denied { who, key, operation, resource } => {
             audit::authorization(false, who, key, operation, resource);

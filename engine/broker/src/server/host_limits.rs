@@ -75,6 +75,9 @@ impl HostResources {
         let checked = runtime.block_on(check_directories(config));
         checked.expect("only a simulated runtime stops")?;
         logging::start()?;
+        if let Some(destination) = &config.audit_log {
+            config::audit_log::start(destination, config.node_id.0)?;
+        }
         thread::on_shortage(warn_of_thread_limit);
         if let Some(denial) = io_backend::fallback() {
             info!(
@@ -95,6 +98,7 @@ impl HostResources {
             log_sizes(config, &host, &warnings);
         }
         let end = || {
+            config::audit_log::flush();
             logging::flush();
             std::process::exit(1);
         };

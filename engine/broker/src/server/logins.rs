@@ -1,10 +1,10 @@
 //! Counts and logs the start of a client connection, which the dispatcher never sees.
 
-use crate::observe::audit::address_of;
+use crate::observe::audit::{self, address_of};
 use crate::shard::shard::Shard;
 use config::logging::log_at;
 use std::net::SocketAddr;
-use transport::authenticator::{Login, Turn};
+use transport::authenticator::{Attempt, Login, Turn};
 use wire::ApiKey;
 
 /// Logs a new connection at the debug level, after its TLS handshake and before SASL.
@@ -14,6 +14,10 @@ pub(super) fn on_connected(
     peer: Option<SocketAddr>,
     login: &Login,
 ) {
+    if login.is_by_certificate {
+        let listener = &shard.node.listeners[listener].name;
+        audit::authenticated(listener, login.who(), Attempt::TLS.mechanism);
+    }
     log_at!(
         Debug,
         "Accepted a connection.",
@@ -49,14 +53,18 @@ pub(super) fn record(
     let attempt = login.attempt();
     match failure {
         Some(reason) => shard.node.security.on_login_failed(listener, peer, attempt, reason),
-        None if login.is_known() && !login.is_authenticating() && !is_handshake => log_at!(
-            Debug,
-            "Authenticated a client.",
-            principal = login.who().principal,
-            mechanism = attempt.mechanism,
-            listener = shard.node.listeners[listener].name,
-            address = address_of(peer)
-        ),
+        None if login.is_known() && !login.is_authenticating() && !is_handshake => {
+            let name = &shard.node.listeners[listener].name;
+            audit::authenticated(name, login.who(), attempt.mechanism);
+            log_at!(
+                Debug,
+                "Authenticated a client.",
+                principal = login.who().principal,
+                mechanism = attempt.mechanism,
+                listener = shard.node.listeners[listener].name,
+                address = address_of(peer)
+            );
+        }
         None => {}
     }
 }

@@ -121,7 +121,16 @@ async fn refresh_keys(config: KeySetConfig) {
             let keys = validator.keys();
             if let Err(why) = result {
                 schedule.on_failure(now, config.backoff_first, config.backoff_max);
-                if outage.logs_failure(now) {
+                if keys.ids().is_empty() && !previous.ids().is_empty() {
+                    outage.logs_failure(now);
+                    warning!(
+                        "The identity provider has withdrawn all its keys, so the listener rejects \
+                         every token. The node retries.",
+                        listener = listener,
+                        url = source.url(),
+                        error = why
+                    );
+                } else if outage.logs_failure(now) {
                     warning!(
                         "Fetching the OAuth key set failed. The listener keeps the keys that it \
                          has, and the node retries.",

@@ -1,50 +1,73 @@
-//! Ends the connections of a SCRAM user whose credential has been deleted.
+//! Closes a connection whose SCRAM credential has been deleted or whose certificate is revoked.
 
-use crate::observe::audit::address_of;
+use crate::observe::audit;
 use crate::shard::shard::Shard;
+use auth::Identity;
 use auth::sasl_server::Mechanism;
-use auth::scram::Hash;
-use config::logging::warning_of;
+use auth::scram::{Credential, Hash};
 use runtime::socket::Socket;
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use transport::ClientCertificate;
 use transport::authenticator::Login;
 
-/// The credential on which a connection's access rests. The connection and its acceptor share it.
+/// The credentials on which a connection's access rests. The connection and its acceptor share it.
 #[derive(Default)]
 pub(super) struct Access {
-    credential: RefCell<Option<(Hash, String)>>,
+    /// `None` if nothing can revoke the access.
+    proof: RefCell<Option<Box<Proof>>>,
     is_revoked: Cell<bool>,
 }
 
+struct Proof {
+    who: Arc<Identity>,
+    /// The mechanism's hash, the user and the credential.
+    scram: Option<(Hash, String, Credential)>,
+    certificate: Option<Arc<ClientCertificate>>,
+}
+
 impl Access {
-    /// Notes the credential of an authenticated client. It may have been deleted during the SASL
-    /// exchange, or while the connection moved between shards.
+    /// Notes what a client has proved. It may have been revoked during the SASL exchange, or while
+    /// the connection moved between shards.
     pub(super) fn on_login(&self, shard: &Shard, login: &Login, socket: &Socket) {
-        let (attempt, is_enabled) = (login.attempt(), shard.node.config.closes_deleted_users);
-        if is_enabled
-            && login.is_known()
-            && !login.is_authenticating()
-            && let Some(Mechanism::Scram(hash)) = Mechanism::named(attempt.mechanism)
-            && let Some(user) = attempt.user
-        {
-            self.credential.replace(Some((hash, user.to_owned())));
-            self.check(shard, socket);
+        let scram = || {
+            let credential =
+                login.credential().filter(|_| shard.node.config.closes_deleted_users)?;
+            let Mechanism::Scram(hash) = login.mechanism()? else { return None };
+            let user = login.who().principal.strip_prefix("User:")?;
+            Some((hash, user.to_owned(), credential.clone()))
+        };
+        let (scram, certificate) = (scram(), login.certificate.clone());
+        if scram.is_some() || certificate.is_some() {
+            let who = Arc::clone(login.who());
+            self.proof.replace(Some(Box::new(Proof { who, scram, certificate })));
+            self.check_credential(shard, socket);
+            self.check_certificate(socket);
         }
     }
 
-    /// Closes the connection if its credential no longer exists.
-    pub(super) fn check(&self, shard: &Shard, socket: &Socket) {
-        let Some((hash, user)) = &*self.credential.borrow() else { return };
-        if shard.image().secured.credential(*hash, user).is_none() && !self.is_revoked.replace(true)
+    /// Closes the connection if its credential has been deleted, even if the user exists again.
+    pub(super) fn check_credential(&self, shard: &Shard, socket: &Socket) {
+        let Some(proof) = &mut *self.proof.borrow_mut() else { return };
+        let Some((hash, user, proved)) = &mut proof.scram else { return };
+        match shard.image().secured.credential(*hash, user) {
+            // A metadata snapshot starts new lineages, so the connection follows the current one.
+            Some(current) if current.continues(proved) => proved.clone_from(current),
+            _ if self.is_revoked.replace(true) => {}
+            _ => {
+                audit::user_deleted(&proof.who, socket.peer_address(), user, *hash);
+                socket.shutdown();
+            }
+        }
+    }
+
+    /// Closes the connection if a CRL revokes its certificate.
+    pub(super) fn check_certificate(&self, socket: &Socket) {
+        let Some(proof) = &*self.proof.borrow() else { return };
+        if proof.certificate.as_ref().is_some_and(|one| one.is_revoked())
+            && !self.is_revoked.replace(true)
         {
-            let peer = socket.peer_address();
-            warning_of!(
-                peer,
-                "Closed a connection of a deleted user.",
-                user = user,
-                mechanism = hash.mechanism(),
-                address = address_of(peer)
-            );
+            audit::certificate_revoked(&proof.who, socket.peer_address());
             socket.shutdown();
         }
     }

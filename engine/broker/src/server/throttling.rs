@@ -9,6 +9,7 @@ use crate::quotas::client::{ClientQuotas, Stopwatch, run_for};
 use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
 use auth::acl::Operation;
+use config::logging::warning_of;
 use metadata::quotas::QuotaKind;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
@@ -134,10 +135,7 @@ impl Throttling {
                 is_exempt |= throttle_ms.is_none();
                 (throttle_ms.unwrap_or(0), QuotaKind::Fetch)
             }
-            // The records are delivered in any case, because the member has acquired them.
-            ApiKey::ShareFetch => {
-                (client.record(QuotaKind::Fetch, outcome.bytes() as f64), QuotaKind::Fetch)
-            }
+            ApiKey::ShareFetch => (client.end_fetch().unwrap_or(0), QuotaKind::Fetch),
             ApiKey::CreateTopics | ApiKey::DeleteTopics | ApiKey::CreatePartitions => {
                 let head = head_of(outcome).map(|head| &head[PREFIX_BYTES..]);
                 let throttle_ms = head.map_or(0, |head| throttle::time_ms(head, *key, *version));
@@ -176,9 +174,26 @@ impl Throttling {
     }
 
     /// Waits for the end of the throttle time, or for a change of the client's quotas. Returns false
-    /// if the connection is to end.
-    pub(super) async fn until_unmuted(&self, socket: &Socket, login: &Login) -> bool {
+    /// if the connection is to end. As in Kafka, a muted connection is idle: a throttle time can last
+    /// for days, and the client may have left long before.
+    pub(super) async fn until_unmuted(
+        &self,
+        socket: &Socket,
+        login: &Login,
+        idle_max: Duration,
+    ) -> bool {
+        let idle_at = clock::now() + idle_max;
         while let Some(until) = self.muted_until() {
+            if clock::now() >= idle_at {
+                let peer = socket.peer_address();
+                warning_of!(
+                    peer,
+                    "Closed a connection that a quota muted for longer than connections.max.idle.ms.",
+                    principal = login.who().principal,
+                    address = login.who().host
+                );
+                return false;
+            }
             timer::sleep_until(until.min(clock::now() + CHECK_INTERVAL)).await;
             if self.shard.stopping.get() || !self.may_leave_early.get() && socket.has_hung_up() {
                 return false;

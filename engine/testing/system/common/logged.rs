@@ -69,8 +69,13 @@ impl Logged {
     }
 
     pub(crate) fn metrics(&self) -> String {
+        self.page("/metrics")
+    }
+
+    /// The whole response of a route of the metrics port.
+    pub(crate) fn page(&self, path: &str) -> String {
         let (mut stream, mut page) = (TcpStream::connect(&self.metrics).unwrap(), String::new());
-        stream.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).unwrap();
         stream.read_to_string(&mut page).unwrap();
         page
     }

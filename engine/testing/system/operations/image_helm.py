@@ -81,6 +81,8 @@ REFUSED = [
     ({"settings": {"ssl.client.auth": "required"}}, "set tls.existingSecret"),
     ({"settings": {"default.replication.factor": 4}}, "exceeds the number of brokers"),
     ({"settings": {"weir.remote.storage.secret.access.key": "hunter2"}}, "is a secret"),
+    ({"settings": {"sasl.oauthbearer.client.credentials.client.secret": "hunter2"}}, "is a secret"),
+    ({"settings": {"weir.http.proxy": "http://user:hunter2@proxy:3128"}}, "has a password"),
     ({"objectStore": {"existingSecret": "keys"}}, "needs a bucket"),
     ({"serviceAccount": {"annotations": {"role": "a"}}}, "serviceAccount.create"),
     ({"settings": {"ssl.key.password": "hunter2"}}, "is a secret"),

@@ -19,8 +19,11 @@ fn alter(admin: &mut Client, request: &AlterUserScramCredentialsRequest) {
 }
 
 fn upsert(admin: &mut Client, name: &str, hash: Hash) {
+    set_password(admin, name, hash, salted(hash));
+}
+
+fn set_password(admin: &mut Client, name: &str, hash: Hash, salted_password: Vec<u8>) {
     let (name, mechanism, salt) = (name.to_owned(), hash.number(), SALT.to_vec());
-    let salted_password = salted(hash);
     let upsertions =
         vec![ScramUpsertion { name, mechanism, iterations: 4096, salt, salted_password }];
     alter(admin, &AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() });
@@ -99,8 +102,10 @@ fn deleting_a_credential_closes_exactly_its_connections() {
         let mut kept = [("a", Hash::Sha512), ("b", Hash::Sha256)]
             .map(|(user, hash)| authenticated(&sasl, user, hash));
         let (mut halfway, last) = challenged(&sasl, "a", Hash::Sha256);
-        upsert(&mut admin, "b", Hash::Sha256);
+        set_password(&mut admin, "b", Hash::Sha256, vec![1; 32]);
         delete(&mut admin, "a", Hash::Sha256);
+        // The connection that is halfway sees only that the user exists.
+        set_password(&mut admin, "a", Hash::Sha256, vec![1; 32]);
         assert!(doomed.iter().all(|(client, _)| is_closed(client)), "{mode:?}");
         let frame = halfway.frame(wire::ApiKey::SaslAuthenticate, 2, |out| last.encode(out, 2));
         halfway.send(&frame);
@@ -114,5 +119,14 @@ fn a_setting_leaves_the_connections_open_as_kafka_does() {
     let (_broker, mut admin, sasl) = start(&["--weir.close.connections.of.deleted.users=false"]);
     let mut client = authenticated(&sasl, "b", Hash::Sha256);
     delete(&mut admin, "b", Hash::Sha256);
+    assert!(can_produce(&mut client, 0));
+}
+
+#[test]
+fn a_new_password_closes_nothing_even_as_the_first_change_after_a_restart() {
+    let (mut broker, _, sasl) = start(&[]);
+    broker.kill_and_start_again();
+    let mut client = authenticated(&sasl, "b", Hash::Sha256);
+    set_password(&mut broker.client().patient(), "b", Hash::Sha256, vec![1; 32]);
     assert!(can_produce(&mut client, 0));
 }

@@ -169,21 +169,58 @@ fn the_last_good_keys_outlast_an_outage_and_a_removed_key_stops_working() {
     let broker = start(dir.path(), &format!("{}/keys", provider.url), often);
     let first = provider.key();
     assert!(!accepts(&broker, &first));
+    assert!(broker.page("/readyz").contains("has not loaded an OAuth key set"));
     provider.state().fault = None;
     until("the broker has keys", || metric(&broker, "weir_oauth_keys") == 1);
-    for fault in [(500, ""), (200, "<html>"), (200, "{\"keys\":[]}")] {
+    let huge: &str = format!("{{\"keys\":[{}0]}}", "0,".repeat(1 << 20)).leak();
+    for fault in [(500, ""), (200, "<html>"), (200, huge), (503, huge)] {
         provider.state().fault = Some(fault);
         let failures = || metric(&broker, "weir_oauth_key_fetch_failures_total");
         let before = failures();
         until("fetches fail", || failures() >= before + 2);
         assert!(accepts(&broker, &first), "{fault:?}");
     }
+    provider.state().fault = Some((200, "{\"keys\":[]}"));
+    until("the withdrawn last key is rejected", || !accepts(&broker, &first));
+    assert!(broker.page("/readyz").starts_with("HTTP/1.1 200"));
     provider.state().keys = vec![Key::new("second")];
     provider.state().fault = None;
-    until("the removed key is rejected", || !accepts(&broker, &first));
+    until("the broker has keys again", || metric(&broker, "weir_oauth_keys") == 1);
+    assert!(!accepts(&broker, &first));
     assert!(accepts(&broker, &provider.key()));
     let log = broker.stop();
     assert!(log.contains("key set failed") && log.contains("key_ids=second"), "{log}");
+}
+
+#[test]
+fn a_subject_that_only_resembles_a_super_user_is_none_and_urls_lose_their_passwords() {
+    let (dir, provider) = (temporary(), Provider::start());
+    let more = "authorizer.class.name=StandardAuthorizer\nsuper.users=User:admin\n\
+                weir.http.no.proxy=*\nweir.http.proxy=u:hunter2@proxy.test:1\n\
+                listener.name.sso.sasl.oauthbearer.token.endpoint.url=http://u:hunter2@idp.test";
+    let broker = start(dir.path(), &format!("{}/keys", provider.url), more);
+    let settings_for = |subject: &str| {
+        let mut client = broker.client();
+        authenticate(&mut client, &provider.key().sign(json!({"sub": subject}))).ok()?;
+        let own = DescribeConfigsResource {
+            resource_type: 4,
+            resource_name: "1".into(),
+            ..Default::default()
+        };
+        let request = DescribeConfigsRequest {
+            resources: vec![own],
+            include_synonyms: true,
+            ..Default::default()
+        };
+        let response: DescribeConfigsResponse = client.ask(&request, 4);
+        Some(format!("{response:?}")).filter(|_| response.results[0].error_code == 0)
+    };
+    let described = settings_for("admin").unwrap();
+    assert!(described.contains("idp.test") && described.contains("proxy.test"));
+    assert!(!described.contains("hunter2"), "{described}");
+    for subject in ["admin\u{a0}", "\u{2003}admin", "admin\u{85}", "admin\0", "Admin"] {
+        assert_eq!(settings_for(subject), None, "{subject:?}");
+    }
 }
 
 #[test]

@@ -274,3 +274,49 @@ fn a_cluster_enforces_quotas_on_clients_but_not_on_followers() {
     };
     assert_eq!((0..20).position(|_| is_throttled()), Some(10));
 }
+
+#[test]
+fn the_members_of_a_share_group_acquire_only_what_their_common_quota_has_left() {
+    let broker = Broker::start(&SLOW_WINDOWS);
+    let mut admin = broker.client().patient();
+    admin.create("t", 1);
+    assert_eq!(set_on_group(&mut admin, "g", "share.auto.offset.reset", "earliest"), 0);
+    assert!((0..40).all(|_| admin.produce("t", -1, &batch(1, 10_000)).unwrap().0 == 0));
+    let join = |id: usize| Sharer::join(broker.client().patient(), "g", &format!("m{id}"), "t");
+    let mut members: Vec<_> = (0..8).map(join).collect();
+    set(&mut admin, ("user", None), "consumer_byte_rate", Some(1.0));
+    let responses = members.iter_mut().map(|member| member.ask(Vec::new()));
+    let partitions = responses.flat_map(|one| one.responses).flat_map(|topic| topic.partitions);
+    let acquired = partitions.flat_map(|partition| partition.acquired_records);
+    let records: i64 = acquired.map(|range| range.last_offset - range.first_offset + 1).sum();
+    assert_eq!(records, 4, "the burst has 36,000 bytes");
+}
+
+#[test]
+fn a_muted_connection_is_closed_once_it_is_idle_and_similar_ids_keep_their_own_series() {
+    let dir = temporary();
+    let flags = [&SLOW_WINDOWS[..], &["--connections.max.idle.ms=1500"]].concat();
+    let broker = Logged::start(serve(&[], dir.path(), &flags));
+    broker.client().create("t", 1);
+    set(&mut broker.client(), ("client-id", None), "producer_byte_rate", Some(1.0));
+    for id in ["\x1b", "\\u{1b}"] {
+        let mut client = broker.client();
+        let frame = client.produce_frame("t", 0, &[(0, &batch(1, 50_000))]);
+        let payload =
+            [&frame[4..12], &(id.len() as i16).to_be_bytes(), id.as_bytes(), &frame[18..]].concat();
+        client.send(&[&(payload.len() as i32).to_be_bytes(), &payload[..]].concat().repeat(2));
+        client.stream.shutdown(Shutdown::Write).unwrap();
+        let is_reset = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionReset;
+        assert!(client.stream.peek(&mut [0]).map_or_else(is_reset, |bytes| bytes == 0));
+    }
+    let page = broker.metrics();
+    let series: Vec<_> = page
+        .lines()
+        .filter(|line| line.contains("{1b}"))
+        .map(|line| line.split(' ').next())
+        .collect();
+    assert!(
+        !series.is_empty() && series.len() == std::collections::BTreeSet::from_iter(&series).len(),
+        "{series:?}"
+    );
+}

@@ -149,3 +149,16 @@ fn command_line() {
     );
     check("weir-cli", "The weir command", &text);
 }
+
+#[test]
+fn the_chart_refuses_every_secret_setting() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/helm/weir/templates/_checks.tpl");
+    let names = model::secret_settings::SECRET_SETTINGS.join("|").replace('.', "\\.");
+    let (text, start) = (std::fs::read_to_string(path).unwrap(), "{{- $secret := ");
+    let stale = text.lines().find(|line| line.starts_with(start)).unwrap();
+    let current = text.replace(stale, &format!("{start}`(^|\\.)({names})$` -}}}}"));
+    if std::env::var("WEIR_DOCS").is_ok_and(|value| value == "write") {
+        return std::fs::write(path, current).unwrap();
+    }
+    assert!(text == current, "_checks.tpl is stale; run this test with WEIR_DOCS=write");
+}

@@ -3,5 +3,6 @@
 mod fixtures;
 mod formats;
 mod parsers;
+mod paths;
 mod settings;
 mod verification;

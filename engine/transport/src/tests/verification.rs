@@ -102,7 +102,7 @@ fn present(
 }
 
 #[test]
-fn an_adapted_leaf_needs_its_key_and_all_of_its_bytes() {
+fn an_unusual_leaf_needs_its_key_and_all_of_its_bytes() {
     let ca = Party::ca("ca");
     let server = ca.issue("broker").trusting(&ca);
     for alice in
@@ -147,7 +147,7 @@ fn the_common_name_counts_only_without_dns_names() {
     });
     let broker = Party::new("localhost", Some(&constrained), without_alt_names);
     for trusted in [&ca, &constrained] {
-        assert_fails(handshake(&broker.keystore(), &trusted.truststore()), "not valid for host");
+        assert_fails(handshake(&broker.keystore(), &trusted.truststore()), "name constraints");
     }
 }
 

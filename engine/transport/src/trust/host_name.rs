@@ -1,58 +1,50 @@
 //! Host name verification, with Java's fallback to the common name (CN).
 
-use super::leaf::Leaf;
-use super::rejection::{REISSUE, explain, rejected};
+use super::certificate::{DNS, IP_ADDRESS};
+use super::distinguished_name::COMMON_NAME;
+use super::name_constraints::is_dns_name;
+use super::rejection::{REISSUE, rejected};
 use super::truststore::Verified;
 use rustls::pki_types::ServerName;
-use webpki::EndEntityCert;
-use x509_cert::Certificate;
-use x509_cert::der::Decode as _;
-use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
+use std::net::IpAddr;
 
 /// Checks that a verified certificate names the host.
-pub(super) fn verify(
-    der: &[u8],
-    verified: Verified,
-    host: &ServerName<'_>,
-) -> Result<(), rustls::Error> {
-    let leaf = Leaf::new(der);
-    let parsed = EndEntityCert::try_from(&leaf.der).map_err(explain)?;
-    let mut names = match parsed.verify_is_valid_for_subject_name(host) {
-        Err(webpki::Error::CertNotValidForName(context)) => context.presented,
-        other => return other.map_err(explain),
-    };
-    // webpki applies a CA's name constraints to subjectAltName only, so a CN would evade them.
-    if let ServerName::DnsName(host) = host
-        && !verified.has_name_constraints
-        && let Some(name) = fallback_name(der)
-    {
-        if matches_host(&name, host.as_ref()) {
-            return Ok(());
+pub(super) fn verify(verified: &Verified, host: &ServerName<'_>) -> Result<(), rustls::Error> {
+    let alt_names = verified.leaf.alt_names()?;
+    let of_form = |tag| alt_names.iter().filter(move |one| one.0 == tag).map(|one| one.1);
+    let dns_names: Vec<_> = of_form(DNS).map(String::from_utf8_lossy).collect();
+    let addresses: Vec<_> = of_form(IP_ADDRESS).filter_map(address_of).collect();
+    // Name constraints apply only to a CN of the usual form, so any other would evade them.
+    let common_name = verified.leaf.subject.texts(COMMON_NAME).last().filter(|name| {
+        dns_names.is_empty() && (!verified.has_name_constraints || is_dns_name(name))
+    });
+    let text = host.to_str();
+    let (kind, is_named) = match host {
+        ServerName::IpAddress(address) => ("IP", addresses.contains(&(*address).into())),
+        _ => {
+            let spans_a_top_level_domain =
+                |name: &str| name.strip_prefix("*.").is_some_and(|rest| !rest.contains('.'));
+            let names = dns_names.iter().map(|name| &**name);
+            let names = names.filter(|name| !spans_a_top_level_domain(name));
+            ("DNS", names.chain(common_name.as_deref()).any(|name| matches_host(name, &text)))
         }
-        names.push(format!("CN={name}"));
+    };
+    if is_named {
+        return Ok(());
     }
-    let names = names.join(", ").replace('"', "");
-    let kind = if matches!(host, ServerName::DnsName(_)) { "DNS" } else { "IP" };
-    let (host, names) = (host.to_str(), names.escape_debug());
+    let names = dns_names.iter().map(|name| format!("DNS:{name}"));
+    let names = names.chain(addresses.iter().map(|address| format!("IP:{address}")));
+    let names: Vec<_> = names.chain(common_name.map(|name| format!("CN={name}"))).collect();
     Err(rejected(format!(
-        "the certificate is not valid for host {host}, only for [{names}]; connect by one of those names, or \
-         reissue it: {REISSUE} copy -extfile <(echo subjectAltName={kind}:{host})"
+        "the certificate is not valid for host {text}, only for [{}]; connect by one of those \
+         names, or reissue it: {REISSUE} copy -extfile <(echo subjectAltName={kind}:{text})",
+        names.join(", ").escape_debug()
     )))
 }
 
-/// Returns the most specific CN, unless subjectAltName has a DNS name.
-fn fallback_name(der: &[u8]) -> Option<String> {
-    let certificate = Certificate::from_der(der).ok()?;
-    let fields = certificate.tbs_certificate();
-    if let Some((_, names)) = fields.get_extension::<SubjectAltName>().ok()?
-        && names.0.iter().any(|name| matches!(name, GeneralName::DnsName(_)))
-    {
-        return None;
-    }
-    let name = fields.subject().iter().filter(|attribute| attribute.oid == COMMON_NAME).last()?;
-    String::from_utf8(name.value.value().to_vec()).ok()
+fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    let version_4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    version_4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// A wildcard stands for exactly one label, the first.

@@ -1,12 +1,20 @@
-//! Verification of a peer's certificate, by Java's rules where they differ from the web's.
+//! Verification of a peer's certificate chain by RFC 5280, with the choices that Java makes.
 //!
-//! In: a truststore and a peer's chain. Out: acceptance, or a reason with a remedy. Never: path
-//! building or signature arithmetic, which belong to webpki.
+//! In: a truststore and a peer's chain. Out: acceptance, or a reason with a remedy. Never: signature
+//! arithmetic, which belongs to aws-lc, or a network request.
 
 pub(crate) mod certificate;
+pub(crate) mod der;
+pub(crate) mod distinguished_name;
 mod host_name;
-mod leaf;
+mod name_constraints;
+pub(crate) mod path;
+mod policies;
 pub(crate) mod rejection;
+pub(crate) mod revocation;
+mod signature;
+pub(crate) mod time;
 pub(crate) mod truststore;
+pub(crate) mod usage;
 pub(crate) mod verifiers;
 pub(crate) mod warnings;

@@ -1,15 +1,30 @@
 //! The certificate verifiers that rustls calls during a handshake.
 
+use super::certificate::Certificate;
 use super::host_name;
-use super::leaf::Leaf;
-use super::rejection::{explain, explain_handshake_signature};
+use super::rejection::{Rejection, WRONG_KEY, rejected};
+use super::signature::PSS_KEY_SCHEMES;
 use super::truststore::Truststore;
+use super::usage::Role;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use webpki::KeyUsage;
+use std::sync::Arc;
+
+fn verify_handshake(
+    (message, certificate, signature): (&[u8], &[u8], &DigitallySignedStruct),
+    is_tls_13: bool,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = Certificate::parse(certificate).ok_or(Rejection::Malformed)?.key;
+    let signature = (signature.scheme, signature.signature());
+    match key.verify_handshake(signature, message, is_tls_13, algorithms) {
+        Ok(()) => Ok(HandshakeSignatureValid::assertion()),
+        Err(_) => Err(rejected(WRONG_KEY.to_owned())),
+    }
+}
 
 /// A client's verifier of server certificates.
 #[derive(Debug)]
@@ -30,11 +45,9 @@ impl ServerCertVerifier for ServerVerifier {
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(truststore) = &self.truststore {
-            let verified = truststore
-                .verify(end_entity, intermediates, KeyUsage::server_auth(), &self.algorithms)
-                .map_err(explain)?;
+            let verified = truststore.verify(end_entity, intermediates, Role::Server)?;
             if self.verifies_host_name {
-                host_name::verify(end_entity, verified, host)?;
+                host_name::verify(&verified, host)?;
             }
         }
         Ok(ServerCertVerified::assertion())
@@ -46,8 +59,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, &Leaf::new(certificate).der, signature, &self.algorithms)
-            .map_err(explain_handshake_signature)
+        verify_handshake((message, certificate, signature), false, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -56,8 +68,7 @@ impl ServerCertVerifier for ServerVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, &Leaf::new(certificate).der, signature, &self.algorithms)
-            .map_err(explain_handshake_signature)
+        verify_handshake((message, certificate, signature), true, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -68,9 +79,8 @@ impl ServerCertVerifier for ServerVerifier {
 /// A listener's verifier of client certificates.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
-    pub(crate) truststore: Truststore,
+    pub(crate) truststore: Arc<Truststore>,
     pub(crate) is_required: bool,
-    pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -88,9 +98,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.truststore
-            .verify(end_entity, intermediates, KeyUsage::client_auth(), &self.algorithms)
-            .map_err(explain)?;
+        self.truststore.verify(end_entity, intermediates, Role::Client)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -100,8 +108,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, &Leaf::new(certificate).der, signature, &self.algorithms)
-            .map_err(explain_handshake_signature)
+        verify_handshake((message, certificate, signature), false, &self.truststore.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -110,11 +117,11 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, &Leaf::new(certificate).der, signature, &self.algorithms)
-            .map_err(explain_handshake_signature)
+        verify_handshake((message, certificate, signature), true, &self.truststore.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        let of_pss_keys = PSS_KEY_SCHEMES.map(|(scheme, _)| scheme);
+        [&self.truststore.algorithms.supported_schemes()[..], &of_pss_keys].concat()
     }
 }

@@ -3,6 +3,7 @@
 //! As in Kafka, the broker that receives a change applies it, and a restart discards it.
 
 use crate::api::context::Topics;
+use crate::api::request_log::audit_admin_change;
 use crate::cluster::forward_configs::{decode_response, with_body};
 use crate::network::request::Request;
 use crate::shard::response::{Outcome, read};
@@ -83,6 +84,7 @@ pub(crate) async fn alter(
         let principal = request.asker.as_ref().map_or(ANONYMOUS, |asker| &asker.who.principal);
         let peer = request.peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
         change_log_level(level, &format!("{principal} at {peer}"));
+        audit_admin_change(request, logging::event!("Changed the log level.", to = level.name()));
     }
     Ok(topics.respond(request.response_to(), &response))
 }

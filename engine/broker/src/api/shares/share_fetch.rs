@@ -94,27 +94,26 @@ async fn fetch(
     let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
-    let by_quota = request.quotas.as_ref().map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());
-    let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0).min(by_quota);
+    let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0);
     // Of what was read; from the answer on it is the connection's.
     let held = shard.node.fetch_memory.hold();
     let (mut acknowledged, mut moved) = (Vec::new(), partitions.clone());
     loop {
-        let is_late = wait_ms == 0 || clock::now() >= deadline;
-        let granted = shard.node.fetch_memory.grant(bytes_asked);
-        let take = Take {
-            wanted: Wanted {
-                records_max: i64::from(asked.max_records),
-                is_strict: asked.share_acquire_mode == RECORD_LIMIT,
-                batch_records: i64::from(asked.batch_size.max(1)),
-            },
-            bytes_max: granted.bytes(),
-            token: (!is_late).then_some(open.token),
+        let quotas = request.quotas.as_deref().filter(|_| !ends && !only_says);
+        let reserved = match quotas {
+            Some(quotas) => quotas.reserve_fetch(bytes_asked).await,
+            None => None,
         };
+        let is_throttled = quotas.is_some() && reserved.is_none();
+        let is_late = wait_ms == 0 || clock::now() >= deadline || is_throttled;
+        let allowed = reserved.as_ref().map_or(bytes_asked, |reserved| reserved.bytes);
+        let granted = shard.node.fetch_memory.grant(allowed);
+        let (wanted, token) = (wanted_by(asked), (!is_late).then_some(open.token));
+        let take = Take { wanted, bytes_max: granted.bytes(), token };
         let said = std::mem::take(&mut named.said);
         let mut ask = ask_of(&member, &moved, said, ends);
         ask.adds = std::mem::take(&mut adds);
-        ask.take = (!ends && !only_says).then_some(take);
+        ask.take = (!ends && !only_says && !is_throttled).then_some(take);
         let version = shard.routes.version();
         let mut given = shares.ask(ask).await;
         drop(granted);
@@ -122,6 +121,7 @@ async fn fetch(
         given.append(&mut named.unknown);
         let bytes = given.iter().flat_map(|one| &one.records).map(|piece| piece.len()).sum();
         held.set(bytes);
+        reserved.into_iter().for_each(|reserved| reserved.settle(bytes));
         let is_urgent = bytes > 0 || given.iter().any(Given::is_refused);
         if is_urgent || is_late || ends || only_says {
             return Ok(joined(given, acknowledged));
@@ -133,6 +133,14 @@ async fn fetch(
         *woken_at = clock::now();
         let Some((_, stale)) = news else { return Ok(acknowledged) };
         moved = with_news(shard, &partitions, stale, version).await;
+    }
+}
+
+fn wanted_by(asked: &ShareFetchRequest) -> Wanted {
+    Wanted {
+        records_max: i64::from(asked.max_records),
+        is_strict: asked.share_acquire_mode == RECORD_LIMIT,
+        batch_records: i64::from(asked.batch_size.max(1)),
     }
 }
 

@@ -107,6 +107,7 @@ impl Status {
             Phase::Stopping => return Err("The node is stopping.".to_owned()),
             Phase::Serving => self.check_live()?,
         }
+        self.check_listeners()?;
         let Some(node) = self.broker.get() else {
             let leader = self.controller().and_then(quorum::Handle::leader_id);
             return leader.map(drop).ok_or_else(|| "The quorum has no leader.".to_owned());
@@ -119,6 +120,19 @@ impl Status {
         } else {
             Ok(())
         }
+    }
+
+    fn check_listeners(&self) -> Result<(), String> {
+        let of_controller = self.controller_only.get().map(|(config, _)| &**config);
+        let config = self.broker.get().map(|node| &node.config).or(of_controller);
+        config.into_iter().flat_map(Config::served_listeners).try_for_each(
+            |(listener, security)| {
+                let name = &listener.name;
+                let failed =
+                    |why| format!("The listener {name} cannot authenticate clients: {why}.");
+                security.check_ready().map_err(failed)
+            },
+        )
     }
 
     /// Fails with the reason why a rolling restart must not stop the next node yet.

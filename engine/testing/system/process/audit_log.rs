@@ -1,0 +1,115 @@
+//! The audit log: its events, its rotation, and a destination that does not keep up.
+
+use crate::common::logged::{Logged, refusal, serve, temporary};
+use crate::common::{Client, batch, fetch_all};
+use crate::oauth_provider::until;
+use model::ErrorCode;
+use serde_json::Value;
+use std::path::Path;
+use testkit::Command;
+
+const SECURED: [&str; 7] = [
+    "--listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+    "--sasl.enabled.mechanisms=PLAIN",
+    "--sasl.jaas.config=M required user_boss=\"hunter2\" user_intern=\"hunter2\";",
+    "--authorizer.class.name=StandardAuthorizer",
+    "--super.users=User:boss",
+    "--connection.failed.authentication.delay.ms=1",
+    "--weir.log.level=error",
+];
+
+fn command(dir: &Path, destination: &Path, more: &[&str]) -> Command {
+    let file = format!("--weir.audit.log.file={}", destination.display());
+    serve(&[], &dir.join("data"), &[&[&file, "--weir.shards=2"], more].concat())
+}
+
+fn client_of(broker: &Logged, user: &str) -> Client {
+    let mut client = broker.client();
+    assert_eq!(client.log_in(user, "hunter2"), ErrorCode::None);
+    client
+}
+
+/// The values of these fields, joined by spaces, for each event of one kind.
+pub(crate) fn events(file: &Path, kind: &str, fields: &[&str]) -> Vec<String> {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    assert!(!text.contains("hunter2"), "{text}");
+    let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let parsed = whole.map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let shown = |event: Value| {
+        assert!(event["time"].is_string() && event["address"] == "127.0.0.1", "{event}");
+        Vec::from_iter(fields.iter().map(|name| event[name].as_str().unwrap())).join(" ")
+    };
+    parsed.filter(|event| event["event"] == kind).map(shown).collect()
+}
+
+fn metric(broker: &Logged, name: &str) -> u64 {
+    let page = broker.metrics();
+    page.lines().find_map(|line| line.strip_prefix(name)).unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn every_kind_of_event_is_recorded_whatever_the_log_level() {
+    let dir = temporary();
+    let file = dir.path().join("audit.log");
+    let mut broker = Logged::start(command(dir.path(), &file, &SECURED));
+    client_of(&broker, "boss").create("t", 1);
+    for _ in 0..6 {
+        assert_eq!(client_of(&broker, "boss").produce("t", -1, &batch(1, 10)).unwrap().0, 0);
+    }
+    let mut intern = client_of(&broker, "intern");
+    for _ in 0..30 {
+        assert_eq!(intern.produce("t", -1, &batch(1, 10)).unwrap().0, 29);
+    }
+    let forged = "x\" event=denial\n\u{1b}";
+    assert_ne!(broker.client().log_in(forged, "hunter2"), ErrorCode::None);
+    runtime::process::terminate(broker.child.id());
+    assert!(broker.child.wait().unwrap().success());
+    let access = ["principal", "operation", "resource"];
+    assert_eq!(events(&file, "first_access", &access), ["User:boss Write t"]);
+    assert_eq!(events(&file, "denial", &access), ["User:intern Write t"; 30]);
+    let changes = events(&file, "admin_change", &["message", "topic", "principal"]);
+    assert_eq!(changes, ["Created a topic. t User:boss"]);
+    assert_eq!(events(&file, "authentication", &["mechanism"]), ["PLAIN"; 8]);
+    assert_eq!(events(&file, "failed_authentication", &["user"]), [forged]);
+}
+
+#[test]
+fn access_is_recorded_without_an_authorizer_and_a_renamed_file_is_replaced() {
+    let dir = temporary();
+    let (file, rotated) = (dir.path().join("audit.log"), dir.path().join("audit.log.1"));
+    let broker = Logged::start(command(dir.path(), &file, &[]));
+    let (mut client, access) = (broker.client(), ["principal", "operation", "resource"]);
+    client.create("t", 1);
+    client.produce("t", -1, &batch(1, 10)).unwrap();
+    until("the write is recorded", || !events(&file, "first_access", &access).is_empty());
+    std::fs::rename(&file, &rotated).unwrap();
+    fetch_all(&mut client, 0, 0);
+    broker.stop();
+    assert_eq!(events(&rotated, "first_access", &access), ["User:ANONYMOUS Write t"]);
+    assert_eq!(events(&file, "first_access", &access), ["User:ANONYMOUS Read t"]);
+}
+
+#[test]
+fn a_stalled_or_full_destination_drops_and_counts_events_but_delays_no_request() {
+    let dir = temporary();
+    let pipe = dir.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    for destination in [&pipe, Path::new("/dev/full")] {
+        let broker = Logged::start(command(temporary().path(), destination, &SECURED[..6]));
+        let (mut intern, name) = (client_of(&broker, "intern"), "x".repeat(2000));
+        until("events are dropped", || {
+            assert!((0..500).all(|_| intern.produce(&name, -1, &batch(1, 10)).unwrap().0 == 29));
+            metric(&broker, "weir_audit_events_dropped_total") > 0
+        });
+        let warnings = broker.log().matches("The audit log cannot be written").count();
+        assert_eq!(warnings, usize::from(destination != pipe));
+    }
+}
+
+#[test]
+fn a_destination_that_cannot_be_opened_stops_the_start() {
+    let dir = temporary();
+    std::fs::create_dir(dir.path().join("data")).unwrap();
+    let command = command(dir.path(), &dir.path().join("missing/audit.log"), &[]);
+    assert!(refusal(command, &dir.path().join("data")).contains("weir.audit.log.file"));
+}

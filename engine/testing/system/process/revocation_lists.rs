@@ -1,0 +1,171 @@
+//! CRLs on listeners, and the restrictions on TLS in JVM options.
+
+use crate::audit_log::events;
+use crate::common::logged::{Logged, serve, temporary};
+use crate::common::{Client, free_port};
+use crate::oauth_provider::until;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
+use runtime::fs::TemporaryDir;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::Arc;
+use testkit::Command;
+
+type Connection = StreamOwned<ClientConnection, TcpStream>;
+
+/// A CA, and a directory with its certificate and the key of a node.
+struct Pki {
+    dir: TemporaryDir,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Pki {
+    fn new() -> Self {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let (dir, pem) = (temporary(), params.self_signed(&key).unwrap().pem());
+        let pki = Self { dir, issuer: Issuer::new(params, key) };
+        pki.replace("ca.pem", &pem);
+        pki.replace("node.pem", &pki.issue(100));
+        pki
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    fn replace(&self, name: &str, text: &str) {
+        std::fs::write(self.path("new"), text).unwrap();
+        std::fs::rename(self.path("new"), self.path(name)).unwrap();
+    }
+
+    fn issue(&self, serial: u64) -> String {
+        let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.distinguished_name.push(DnType::CommonName, serial.to_string());
+        params.serial_number = Some(serial.into());
+        let key = KeyPair::generate().unwrap();
+        params.signed_by(&key, &self.issuer).unwrap().pem() + &key.serialize_pem()
+    }
+
+    fn publish(&self, serials: &[u64], until_year: i32) {
+        let revocation_time = date_time_ymd(2020, 1, 1);
+        let entry = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time,
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: revocation_time,
+            next_update: date_time_ymd(until_year, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        self.replace("crl.pem", &list.signed_by(&self.issuer).unwrap().pem().unwrap());
+    }
+
+    /// A client keeps its configuration, so its later connections try to resume the session.
+    fn client(&self, serial: u64, version: &str) -> Arc<ClientConfig> {
+        let settings = [
+            ("ssl.keystore.key", self.issue(serial)),
+            ("ssl.truststore.location", self.path("ca.pem")),
+            ("ssl.enabled.protocols", version.to_owned()),
+        ];
+        let settings = settings.map(|(name, value)| (name.to_owned(), value));
+        transport::tls::client_config(&settings.into()).unwrap()
+    }
+
+    fn node(&self, more: &[&str]) -> Command {
+        let mut command = serve(&[], &self.dir.path().join("data"), more);
+        command.args(["--weir.shards=2", "--ssl.client.auth=required"]);
+        command.arg("--listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:SSL");
+        command.args(["--ssl.keystore.location", &self.path("node.pem")]);
+        command.args(["--ssl.truststore.location", &self.path("ca.pem")]);
+        command.args(["--weir.audit.log.file", &self.path("audit.log")]);
+        command
+    }
+}
+
+fn connect(address: &str, config: &Arc<ClientConfig>) -> Connection {
+    let session = ClientConnection::new(Arc::clone(config), "localhost".try_into().unwrap());
+    StreamOwned::new(session.unwrap(), Client::connect(address).patient().stream)
+}
+
+fn is_served(connection: &mut Connection) -> bool {
+    let mut api_versions = || {
+        connection.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0])?;
+        let mut size = [0; 4];
+        connection.read_exact(&mut size)?;
+        connection.read_exact(&mut vec![0; u32::from_be_bytes(size) as usize])
+    };
+    api_versions().is_ok()
+}
+
+#[test]
+fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controllers() {
+    let (pki, ports) = (Pki::new(), [free_port(), free_port()]);
+    let addresses = ports.map(|port| format!("localhost:{port}"));
+    let listeners =
+        format!("--override=listeners=PLAINTEXT://{},CONTROLLER://{}", addresses[0], addresses[1]);
+    pki.publish(&[1], 3000);
+    let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
+    let broker = Logged::start(pki.node(&[&listeners, &crl, "--process.roles=broker,controller"]));
+    let [revoked, doomed, kept] = [1, 2, 3].map(|serial| pki.client(serial, "TLSv1.2,TLSv1.3"));
+    let connections = |config| addresses.each_ref().map(|address| connect(address, config));
+    assert!(!connections(&revoked).iter_mut().any(is_served));
+    let (mut closed, mut open) = (connections(&doomed), connections(&kept));
+    assert!(closed.iter_mut().chain(&mut open).all(is_served));
+
+    pki.publish(&[1, 2], 3000);
+    let audited = || events(pki.path("audit.log").as_ref(), "revocation", &["principal"]);
+    until("both idle connections are closed", || audited() == ["User:CN=2"; 2]);
+    assert!(!closed.iter_mut().chain(&mut connections(&doomed)).any(is_served));
+    assert!(open.iter_mut().all(is_served));
+
+    pki.replace("crl.pem", "not a CRL");
+    until("the failure is logged", || broker.log().contains("the file is not a CRL"));
+    assert!(!connections(&doomed).iter_mut().any(is_served));
+    assert!(connections(&kept).iter_mut().all(is_served));
+}
+
+#[test]
+fn an_expired_crl_admits_nobody_and_an_unreadable_one_stops_the_start() {
+    let pki = Pki::new();
+    let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
+    let (_, log) = Logged::try_start(&mut pki.node(&[&crl])).err().unwrap();
+    assert!(log.lines().count() == 1 && log.contains("ssl.crl.location"), "{log}");
+    pki.publish(&[], 2021);
+    let (broker, client) = (Logged::start(pki.node(&[&crl])), pki.client(1, "TLSv1.3"));
+    assert!(!is_served(&mut connect(&broker.address, &client)));
+    assert!(broker.page("/readyz").contains("expired at 2021-01-01"));
+    assert!(broker.metrics().contains("weir_crl_expiry_seconds{listener=\"PLAINTEXT\"} -"));
+    pki.publish(&[], 3000);
+    until("the new CRL is loaded", || is_served(&mut connect(&broker.address, &client)));
+    assert!(broker.page("/readyz").starts_with("HTTP/1.1 200"));
+    assert_eq!(broker.stop().matches("A CRL has expired.").count(), 1);
+}
+
+#[test]
+fn a_restriction_in_jvm_options_is_obeyed_or_stops_the_start() {
+    let pki = Pki::new();
+    for (variable, name) in [
+        ("KAFKA_OPTS", "com.sun.net.ssl.checkRevocation"),
+        ("JAVA_TOOL_OPTIONS", "com.sun.net.ssl.checkRevocation"),
+        ("KAFKA_JVM_PERFORMANCE_OPTS", "java.security.manager"),
+    ] {
+        let started = Logged::try_start(pki.node(&[]).env(variable, format!("-D{name}=true")));
+        assert!(started.err().unwrap().1.contains(name), "{variable}");
+    }
+    pki.replace("java.security", "jdk.tls.disabledAlgorithms=SSLv3, TLSv1, \\\n  TLSv1.2, RC4\n");
+    let mut command = pki.node(&[]);
+    command.env("KAFKA_OPTS", format!("-Djava.security.properties={}", pki.path("java.security")));
+    let broker = Logged::start(command);
+    let serves = |version| is_served(&mut connect(&broker.address, &pki.client(1, version)));
+    assert_eq!(["TLSv1.2", "TLSv1.3"].map(serves), [false, true]);
+}

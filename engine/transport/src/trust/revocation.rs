@@ -1,0 +1,213 @@
+//! The certificate revocation lists (CRLs) of `ssl.crl.location` (RFC 5280, section 5).
+
+use super::certificate::{CRL_SIGN, Certificate, KEY_USAGE};
+use super::der::{Extensions, INTEGER, SEQUENCE, Values, extension_id};
+use super::distinguished_name::DistinguishedName;
+use super::rejection::Rejection;
+use super::signature::{PublicKey, Signed};
+use super::time::now;
+use crate::stores::pem;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use std::sync::OnceLock;
+
+const DELTA_INDICATOR: [u8; 3] = extension_id(27);
+const ISSUING_DISTRIBUTION_POINT: [u8; 3] = extension_id(28);
+const DISTRIBUTION_POINTS: [u8; 3] = extension_id(31);
+/// A CRL counts this long before its date of issue, because the CA's clock may be ahead.
+const CLOCK_SKEW_S: u64 = 15 * 60;
+const MALFORMED: &str =
+    "the file is not a CRL in PEM or DER; create one: openssl ca -gencrl -out NEW.crl";
+const INCOMPLETE: &str = "a CRL is a delta CRL, is indirect, covers only some reasons, or has an \
+    unknown critical extension; use the complete CRL of each CA";
+
+/// What identifies a certificate of a verified path on a CRL.
+#[derive(Debug)]
+pub(crate) struct Issued {
+    issuer: DistinguishedName,
+    /// `None` for a certificate of the truststore, whose issuer may be unknown.
+    issuer_key: Option<PublicKey>,
+    serial: Vec<u8>,
+}
+
+impl Issued {
+    /// Identifies each certificate of a path that starts with its anchor.
+    pub(super) fn of_path(path: &[&Certificate]) -> Vec<Self> {
+        let keys = [None].into_iter().chain(path.iter().map(|issuer| Some(issuer.key.clone())));
+        let identify = |(one, issuer_key): (&&Certificate, _)| Self {
+            issuer: one.issuer.clone(),
+            issuer_key,
+            serial: one.serial.clone(),
+        };
+        path.iter().zip(keys).map(identify).collect()
+    }
+}
+
+#[derive(Debug)]
+struct List {
+    signed: Signed,
+    issuer: DistinguishedName,
+    this_update: u64,
+    next_update: u64,
+    /// Sorted.
+    serials: Vec<Box<[u8]>>,
+    scope: Scope,
+    /// The key that has verified the signature. Hashing a large CRL for each handshake is slow.
+    signer: OnceLock<PublicKey>,
+}
+
+/// The certificates for which a CRL is complete.
+#[derive(Debug, Default)]
+struct Scope {
+    /// The encoded names of its distribution point. Without names it covers every point.
+    points: Vec<Vec<u8>>,
+    only_leaves: bool,
+    only_cas: bool,
+}
+
+/// The encoded names in the optional `distributionPoint` field.
+fn point_names(fields: &mut Values<'_>) -> Option<Vec<Vec<u8>>> {
+    let Some(point) = fields.take(0xa0) else { return Some(Vec::new()) };
+    Values(Values(point).take(0xa0)?).all(|names| Some(names.any()?.encoded.to_vec()))
+}
+
+impl Scope {
+    fn of(extensions: &Extensions) -> Option<Self> {
+        extensions.critical().all(|id| id == ISSUING_DISTRIBUTION_POINT).then_some(())?;
+        extensions.get(&DELTA_INDICATOR).is_none().then_some(())?;
+        let Some(der) = extensions.get(&ISSUING_DISTRIBUTION_POINT) else {
+            return Some(Self::default());
+        };
+        let mut fields = Values::of_sequence(der)?;
+        let points = point_names(&mut fields)?;
+        let [only_leaves, only_cas] =
+            [0x81, 0x82].map(|tag| fields.take(tag).is_some_and(|flag| flag != [0]));
+        fields.end().map(|()| Self { points, only_leaves, only_cas })
+    }
+
+    fn covers(&self, certificate: &Certificate) -> bool {
+        let names_of = |points: &mut Values<'_>| point_names(&mut Values(points.take(SEQUENCE)?));
+        let points = certificate.extensions.get(&DISTRIBUTION_POINTS).and_then(Values::of_sequence);
+        let names = points.and_then(|points| points.all(names_of)).unwrap_or_default().concat();
+        let is_excluded =
+            if certificate.path_length().is_some() { self.only_leaves } else { self.only_cas };
+        // A certificate that names no distribution point is on whichever list its CA publishes.
+        let is_named = names.is_empty() || names.iter().any(|name| self.points.contains(name));
+        !is_excluded && (self.points.is_empty() || is_named)
+    }
+}
+
+impl List {
+    fn parse(der: &[u8]) -> Result<Self, &'static str> {
+        let (mut list, extensions) = Self::parse_fields(der).ok_or(MALFORMED)?;
+        list.scope = Scope::of(&extensions).ok_or(INCOMPLETE)?;
+        list.serials.sort_unstable();
+        Ok(list)
+    }
+
+    fn parse_fields(der: &[u8]) -> Option<(Self, Extensions)> {
+        let signed = Signed::parse(der)?;
+        let mut fields = Values::of_sequence(&signed.body)?;
+        let _version = fields.take(INTEGER);
+        fields.take(SEQUENCE).filter(|algorithm| *algorithm == signed.algorithm)?;
+        let issuer = DistinguishedName::parse(fields.take(SEQUENCE)?)?;
+        let (this_update, next_update) = (fields.time()?, fields.time()?);
+        let entries = Values(fields.take(SEQUENCE).unwrap_or_default());
+        let serials = entries.all(|entries| {
+            let mut fields = Values(entries.take(SEQUENCE)?);
+            let serial = fields.take(INTEGER)?;
+            fields.time().map(|_| serial.into())
+        })?;
+        let extensions =
+            fields.take(0xa0).map_or(Some(Extensions::default()), Extensions::parse)?;
+        fields.end()?;
+        let (scope, signer) = (Scope::default(), OnceLock::new());
+        Some((
+            Self { signed, issuer, this_update, next_update, serials, scope, signer },
+            extensions,
+        ))
+    }
+
+    fn is_current(&self) -> bool {
+        (self.this_update.saturating_sub(CLOCK_SKEW_S)..=self.next_update).contains(&now())
+    }
+
+    fn is_signed_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+        if self.signer.get().is_none() && self.signed.verify(key, algorithms).is_ok() {
+            let _ = self.signer.set(key.clone());
+        }
+        self.signer.get() == Some(key)
+    }
+}
+
+/// The CRLs of one file. There is at least one.
+#[derive(Debug)]
+pub(crate) struct RevocationLists(Vec<List>);
+
+impl RevocationLists {
+    /// Parses PEM blocks, or consecutive DER values.
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let lists = match Values(bytes).all(Values::any).filter(|_| bytes.starts_with(&[SEQUENCE]))
+        {
+            Some(values) => values.iter().map(|one| Ok(List::parse(one.encoded)?)).collect(),
+            None => {
+                let blocks = pem::blocks(bytes)?.into_iter().filter(|one| one.label == "X509CRL");
+                blocks.map(|one| Ok(List::parse(&one.der()?)?)).collect::<Result<Vec<_>, String>>()
+            }
+        };
+        Some(lists?).filter(|lists| !lists.is_empty()).map(Self).ok_or_else(|| MALFORMED.to_owned())
+    }
+
+    /// Whether a CRL lists one of these certificates. An expired CRL still revokes. So does one
+    /// whose signature cannot be checked, because the operator supplied it.
+    pub(crate) fn revoke(&self, path: &[Issued], algorithms: &WebPkiSupportedAlgorithms) -> bool {
+        let revokes = |list: &List, one: &Issued| {
+            list.issuer == one.issuer
+                && list.serials.binary_search_by(|serial| (**serial).cmp(&one.serial)).is_ok()
+                && one.issuer_key.as_ref().is_none_or(|key| list.is_signed_by(key, algorithms))
+        };
+        path.iter().any(|one| self.0.iter().any(|list| revokes(list, one)))
+    }
+
+    /// Checks a valid path that starts with its anchor. The leaf's issuer must have a current CRL.
+    /// Any other issuer must have a current one if the file has one of that issuer at all.
+    pub(super) fn check(
+        &self,
+        path: &[&Certificate],
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<(), Rejection> {
+        if self.revoke(&Issued::of_path(path), algorithms) {
+            return Err(Rejection::Revoked);
+        }
+        for (index, certificate) in path.iter().enumerate() {
+            let issuer = index.checked_sub(1).map(|index| path[index]);
+            let is_leaf = index + 1 == path.len();
+            let is_signed = |list: &&List| {
+                issuer.is_none_or(|ca| {
+                    ca.permits(&KEY_USAGE, CRL_SIGN) && list.is_signed_by(&ca.key, algorithms)
+                })
+            };
+            let named = self.0.iter().filter(|list| list.issuer == certificate.issuer);
+            let covering: Vec<_> = named.filter(|list| list.scope.covers(certificate)).collect();
+            let is_needed = match issuer {
+                Some(_) => is_leaf || !covering.is_empty(),
+                None => is_leaf && !covering.is_empty(),
+            };
+            let signed: Vec<_> = covering.into_iter().filter(is_signed).collect();
+            if is_needed && !signed.iter().any(|list| list.is_current()) {
+                let expiry = signed.iter().map(|list| list.next_update).max();
+                return Err(Rejection::NoCurrentCrl(expiry.filter(|at| *at < now())));
+            }
+        }
+        Ok(())
+    }
+
+    /// The first time at which some issuer's newest CRL expires, in seconds since the Unix epoch.
+    pub(crate) fn expiry(&self) -> u64 {
+        let newest = |of: &List| {
+            let is_alike =
+                |list: &&List| list.issuer == of.issuer && list.scope.points == of.scope.points;
+            self.0.iter().filter(is_alike).map(|list| list.next_update).max()
+        };
+        self.0.iter().filter_map(newest).min().unwrap_or_default()
+    }
+}
