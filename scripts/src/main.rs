@@ -64,6 +64,7 @@ fn run(verb: Verb) -> Done {
         Verb::Fidelity { java } => compat::fidelity::run(java),
         Verb::Quotas { programs } => compat::quotas::run(programs.as_deref()),
         Verb::Tiered { programs } => compat::tiered::run(programs.as_deref()),
+        Verb::Fuzz { only, seconds } => check::fuzz::run(&only, seconds),
         Verb::Audit => audit::run(),
         Verb::Releases { only } => operations::releases(&only),
         Verb::Attack => simulations::attack(),

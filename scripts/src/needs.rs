@@ -31,6 +31,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         | Verb::Overload { .. }
         | Verb::Mutants { .. }
         | Verb::Soak { .. } => Vec::new(),
+        Verb::Fuzz { .. } => vec![tool(check::fuzz::install)],
         Verb::Check(options) => return Some(of_check(options)),
         Verb::ImageTest { .. } => {
             vec![clients(), tool(image::download_packages), tool(tiered::seaweedfs)]
@@ -67,7 +68,7 @@ pub(crate) fn of(verb: &Verb) -> Option<Vec<Tool>> {
         }
         Verb::Bench { scenario: None, .. } => vec![tool(regressions::install_valgrind)],
         Verb::Bench { scenario: Some(scenario), .. } => match scenario.as_str() {
-            "kafka" | "replicas" => vec![newest_kafka()],
+            "kafka" | "replicas" | "changes" => vec![newest_kafka()],
             "librdkafka" => vec![tool(suite_sources::librdkafka)],
             "tansu" => vec![tool(suite_sources::librdkafka), tool(tansu::program)],
             _ => Vec::new(),
@@ -87,7 +88,9 @@ fn of_suite(suite: &str) -> Vec<Tool> {
     let (clients, name) = (python::CLIENTS.tool(), suite.to_owned());
     let source = tool(move || suite_sources::of(&name));
     match suite {
-        "oauth" | "shadow" | "mixed" | "controllers" | "quorum" => vec![clients, newest_kafka()],
+        "admission" | "oauth" | "shadow" | "mixed" | "controllers" | "quorum" => {
+            vec![clients, newest_kafka()]
+        }
         "tiered" => vec![clients, tool(mixed_cluster::tiered_classes)],
         "java-groups" => vec![newest_kafka()],
         "secure" | "java-tools" => vec![tool(kafka::libs)],

@@ -113,6 +113,15 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "DIR", value_parser = existing_path)]
         programs: Option<PathBuf>,
     },
+    /// Coverage-guided fuzzing of the parsers of tokens, stores, certificates, HTTP and requests
+    Fuzz {
+        /// Only these targets
+        #[arg(value_parser = crate::check::fuzz::TARGETS)]
+        only: Vec<String>,
+        /// The time for each target
+        #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..))]
+        seconds: u32,
+    },
     /// Check the licences of shipped dependencies, and Cargo.lock against security advisories
     Audit,
     /// Upgrades from every release: its data opens whole, and its flags, fields, metrics and API versions remain

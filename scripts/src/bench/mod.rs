@@ -1,5 +1,6 @@
 //! Benchmarks, profiles and published results.
 
+mod audit_cost;
 pub(crate) mod backends;
 pub(crate) mod comparison;
 pub(crate) mod deployment;

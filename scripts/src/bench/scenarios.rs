@@ -1,6 +1,7 @@
 //! Selects a whole-system benchmark, and implements those that compare Weir with a bare server on the
 //! same runtime. Rounds are interleaved in one run, and the results are ratios of CPU time.
 
+use crate::bench::audit_cost;
 use crate::bench::backends;
 use crate::bench::comparison::suites::{Extent, ONE_NODE, Suite, THREE_NODES};
 use crate::bench::disk_stall;
@@ -67,7 +68,7 @@ const LOAD: &[&str] = &[
 
 const OWN_NAMES: &str = "floor backends small stall tail cores sink groups protocols idle copies \
                          failover restart compaction many metrics quotas librdkafka kafka replicas \
-                         tansu tiered scrub latency reads changes limits wide";
+                         tansu tiered scrub latency reads changes limits wide audit";
 
 /// The options that only some scenarios accept.
 #[derive(clap::Args)]
@@ -117,6 +118,7 @@ pub(crate) fn run(scenario: &str, rounds: usize, options: &Options) -> Done {
         "scrub" => scrub_cost::run(rounds),
         "latency" => produce_latency::run(rounds),
         "reads" => read_paths(rounds),
+        "audit" => audit_cost::run(rounds),
         "quotas" => quotas::run(rounds, options.trial),
         "tiered" => tiered::scenario::run(rounds, options.trial),
         "tail" => fetch_cost::run(rounds),

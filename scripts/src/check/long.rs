@@ -34,7 +34,7 @@ pub(crate) enum Part {
     Suites,
     /// Licences and security advisories of dependencies
     Audit,
-    /// The fuzz tests, with a fresh seed and more inputs
+    /// The fuzz tests, with a fresh seed and more inputs, and the coverage-guided targets
     Fuzz,
     /// A random sample of all mutants, or those that --mutants names
     Mutants,
@@ -83,6 +83,7 @@ impl Part {
                 Xtask(&["compat", "tiered"], JAVA),
                 Xtask(&["compat", "secure"], JAVA),
                 Xtask(&["compat", "oauth"], JAVA),
+                Xtask(&["compat", "admission"], JAVA),
                 Xtask(&["configurations", "--kafka"], JAVA),
                 Xtask(&["differential"], JAVA),
                 Xtask(&["fidelity", "--java"], JAVA),
@@ -104,7 +105,7 @@ impl Part {
                 Xtask(&["compat", "connect"], JAVA),
             ],
             Self::Audit => vec![Xtask(&["audit"], &[])],
-            Self::Fuzz => vec![Step::Fuzz],
+            Self::Fuzz => vec![Step::Fuzz, Xtask(&["fuzz"], &["c++", "openssl"])],
             Self::Mutants => vec![Step::Mutants],
             Self::Seeds => vec![Step::Seeds],
         }

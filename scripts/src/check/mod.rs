@@ -1,6 +1,7 @@
 //! `cargo xtask check` at its three levels: quick, the gate, and long.
 
 mod documents;
+pub(crate) mod fuzz;
 mod gate;
 mod jobs;
 mod long;

@@ -11,9 +11,9 @@ fn python() -> Result<String, String> {
     python::CLIENTS.interpreter()
 }
 
-fn run_script(python: &str, arguments: &[&str]) -> Done {
+fn run_script(python: &str, name: &str, arguments: &[&str]) -> Done {
     steps::build_programs(&["weir"])?;
-    let [script, weir] = ["engine/testing/system/compat/oauth.py", "target/debug/weir"]
+    let [script, weir] = [&format!("engine/testing/system/compat/{name}.py"), "target/debug/weir"]
         .map(|path| top().join(path).display().to_string());
     steps::run(python, &[&[&*script, &*weir], arguments].concat())
 }
@@ -21,7 +21,7 @@ fn run_script(python: &str, arguments: &[&str]) -> Done {
 /// Runs librdkafka against Weir, or notes why it cannot.
 pub(crate) fn run_librdkafka_if_possible(skipped: &mut Vec<String>) -> Done {
     match python() {
-        Ok(python) => run_script(&python, &[]),
+        Ok(python) => run_script(&python, "oauth", &[]),
         Err(why) => {
             skipped.push(format!("OAUTHBEARER: {why}"));
             Ok(())
@@ -32,5 +32,11 @@ pub(crate) fn run_librdkafka_if_possible(skipped: &mut Vec<String>) -> Done {
 /// Runs librdkafka and Kafka's Java client against Weir, and then against Apache Kafka.
 pub(crate) fn run() -> Done {
     let libs = kafka::libs_of(kafka::NEWEST)?;
-    run_script(&python()?, &[&libs.display().to_string()])
+    run_script(&python()?, "oauth", &[&libs.display().to_string()])
+}
+
+/// Gives the same tokens and certificate chains to Weir and Apache Kafka.
+pub(crate) fn compare_admission() -> Done {
+    let libs = kafka::libs_of(kafka::NEWEST)?;
+    run_script(&python()?, "admission", &[&libs.display().to_string()])
 }

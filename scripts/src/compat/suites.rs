@@ -42,7 +42,7 @@ const REVOKES_ALL: &str = "expects that all partitions are revoked when one topi
 const SKIPS_ITSELF: &str = "skips itself with this protocol";
 
 /// The suites, by name.
-pub(crate) const SUITES: [&str; 18] = [
+pub(crate) const SUITES: [&str; 19] = [
     "librdkafka",
     LIBRDKAFKA_CONSUMER,
     "kafka-python",
@@ -56,6 +56,7 @@ pub(crate) const SUITES: [&str; 18] = [
     "java-groups",
     "secure",
     "oauth",
+    "admission",
     "shadow",
     "mixed",
     "tiered",
@@ -191,6 +192,9 @@ fn list_of(suite: &str) -> &str {
 /// Runs a suite; with `only`, the tests whose name holds that.
 pub(crate) fn run(suite: &str, only: &str) -> Done {
     println!("==> compat {suite}");
+    if suite == "admission" {
+        return crate::compat::oauth::compare_admission();
+    }
     if suite == "oauth" {
         return crate::compat::oauth::run();
     }
