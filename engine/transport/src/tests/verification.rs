@@ -149,6 +149,8 @@ fn the_common_name_counts_only_without_dns_names() {
     for trusted in [&ca, &constrained] {
         assert_fails(handshake(&broker.keystore(), &trusted.truststore()), "name constraints");
     }
+    let wildcard = Party::new("*.other.test", Some(&constrained), without_alt_names);
+    assert_fails(connect(wildcard, "a.other.test"), "not valid for host");
 }
 
 #[test]
