@@ -52,10 +52,17 @@ pub(crate) fn run(only: &[String], seconds: u32) -> Done {
         let mut fuzzer = Command::new(home.join(&triple).join("release/fuzz"));
         fuzzer.env("WEIR_FUZZ_TARGET", name).args(LIMITS).arg("-print_final_stats=1");
         fuzzer.arg(format!("-max_total_time={seconds}")).arg(corpus.join(name));
-        succeed(
-            fuzzer.current_dir(&home),
-            &format!("the target {name}, whose input is in target/fuzz,"),
-        )?;
+        let output = fuzzer.current_dir(&home).output().map_err(|error| error.to_string())?;
+        let log = String::from_utf8_lossy(&output.stderr);
+        if !output.status.success() {
+            return Err(format!(
+                "{log}
+the fuzz target {name} failed; its input is in target/fuzz"
+            ));
+        }
+        let runs =
+            log.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
+        println!("    {} inputs", runs.unwrap_or_default().trim());
     }
     Ok(())
 }
