@@ -89,7 +89,10 @@ impl Connection {
             Some(at) => connect_at(address, vec![at], tls.as_ref()).await,
             None => connect(address, tls.as_ref()).await,
         };
-        let stream = stream.map_err(cannot)?;
+        let mut stream = stream.map_err(cannot)?;
+        if let Some(tls) = &settings.security.tls {
+            stream.watch_revocation(tls).map_err(cannot)?;
+        }
         let mut pool = ReceivePool::new(RECEIVE_CHUNK_BYTES, 4);
         let mut connection = Self {
             socket: Rc::new(stream),

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::Reloadable;
-use transport::tls::client_config;
+use transport::tls::{ClientTls, client_tls};
 
 /// What every connection of a client is opened with. Copies share it.
 #[derive(Clone, Default)]
@@ -95,7 +95,7 @@ impl CommandConfig {
 /// TLS and SASL, as far as a cluster wants them.
 #[derive(Default)]
 pub struct Security {
-    tls: Option<Reloadable<ClientConfig>>,
+    pub(crate) tls: Option<Arc<Reloadable<ClientTls>>>,
     pub(crate) login: Option<(&'static str, Known)>,
 }
 
@@ -103,19 +103,19 @@ impl Security {
     /// The current TLS configuration, or `None` for a plaintext protocol.
     #[must_use]
     pub fn tls(&self) -> Option<Arc<ClientConfig>> {
-        self.tls.as_ref().map(|renewed| renewed.now(|_| ()))
+        self.tls.as_ref().map(|tls| Arc::clone(&tls.now(|_| ()).config))
     }
 
     /// As `Reloadable::reload`, for the keystore and truststore. A client without TLS returns `None`.
     #[must_use]
     pub fn reload_tls(&self) -> Option<Result<bool, String>> {
-        self.tls.as_ref().map(Reloadable::reload)
+        self.tls.as_ref().map(|tls| tls.reload())
     }
 
     /// As `Reloadable::is_stale`.
     #[must_use]
     pub fn is_tls_stale(&self) -> bool {
-        self.tls.as_ref().is_some_and(Reloadable::is_stale)
+        self.tls.as_ref().is_some_and(|tls| tls.is_stale())
     }
 
     /// Whether the client authenticates with OAUTHBEARER.
@@ -181,8 +181,9 @@ impl Security {
         };
         Ok(Self {
             tls: has_tls
-                .then(|| Reloadable::new(&with_jvm_truststore(properties.clone()), client_config))
-                .transpose()?,
+                .then(|| Reloadable::new(&with_jvm_truststore(properties.clone()), client_tls))
+                .transpose()?
+                .map(Arc::new),
             login: has_sasl.then(|| login_of(properties)).transpose()?,
         })
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// An open destination. Each write starts on a new line, even after a partial write.
 pub(super) struct Sink {
-    /// `None` for standard output.
+    /// `None` for a standard stream.
     path: Option<PathBuf>,
     file: File,
     is_inside_line: bool,
@@ -20,11 +20,12 @@ fn identity(metadata: &Metadata) -> (u64, u64) {
 
 impl Sink {
     pub(super) fn open(destination: &str) -> io::Result<Self> {
-        if !["stdout", "/dev/stdout", "-"].contains(&destination) {
-            return Self::open_path(Path::new(destination));
-        }
-        let file = io::stdout().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { path: None, file, is_inside_line: false })
+        let stream = match destination {
+            "stdout" | "/dev/stdout" | "-" => io::stdout().as_fd().try_clone_to_owned(),
+            "stderr" | "/dev/stderr" => io::stderr().as_fd().try_clone_to_owned(),
+            _ => return Self::open_path(Path::new(destination)),
+        };
+        Ok(Self { path: None, file: stream?.into(), is_inside_line: false })
     }
 
     /// Read access lets a named pipe open before it has a reader.

@@ -78,6 +78,11 @@ impl Proxies {
         let entries = listed.split([',', '|', ' ', '\t', '\n']).filter(|entry| !entry.is_empty());
         let mut proxies =
             Self { exceptions: entries.map(str::to_owned).collect(), ..Self::default() };
+        for entry in proxies.exceptions.iter().filter(|entry| is_invalid_range(entry)) {
+            let warning =
+                format!("The proxy exception {entry:?} is not a valid CIDR range; correct it.");
+            proxies.warnings.push(warning);
+        }
         if let Some(text) = given(settings(PROXY)) {
             if !text.trim().eq_ignore_ascii_case("none") {
                 let proxy = Proxy::parse(PROXY, &text)
@@ -100,6 +105,12 @@ impl Proxies {
                     |why| proxies.warnings.push(format!("{why}, so it is ignored. Set {PROXY}."));
                 Proxy::parse(&name, &text).map_err(warn).ok()
             });
+        if given(jvm("socksProxyHost")).is_some() {
+            let warning = format!(
+                "-DsocksProxyHost is ignored, because SOCKS is not supported. Set {PROXY}."
+            );
+            proxies.warnings.push(warning);
+        }
         proxies.warnings.dedup();
         Ok(proxies)
     }
@@ -125,10 +136,22 @@ fn is_link_local(url: &Url) -> bool {
     })
 }
 
-/// An entry is `*`, a domain, an address, a CIDR range or Java's `PREFIX*`, and may have a port.
+fn is_invalid_range(entry: &str) -> bool {
+    entry.split_once('/').is_some_and(|(network, length)| {
+        let network = network.trim_matches(['[', ']']).parse::<IpAddr>();
+        let width = network.map(|network| if network.is_ipv4() { 32 } else { 128 });
+        !matches!((width, length.parse::<u8>()), (Ok(width), Ok(length)) if length <= width)
+    })
+}
+
+/// An entry is a domain, an address or a CIDR range, and may have a port. As in Java, it may
+/// instead start or end with `*`.
 fn matches(entry: &str, server: &Url) -> bool {
-    if let Some(prefix) = entry.strip_suffix('*') {
-        return server.host.starts_with(prefix);
+    match (entry.strip_prefix('*'), entry.strip_suffix('*')) {
+        (Some(_), Some(_)) => return server.host.contains(entry.trim_matches('*')),
+        (None, Some(prefix)) => return server.host.starts_with(prefix),
+        (Some(suffix), None) if server.host.ends_with(suffix) => return true,
+        _ => {}
     }
     let has_one_colon_or_brackets = entry.matches(':').count() == 1 || entry.starts_with('[');
     let own_port = entry.strip_suffix(&format!(":{}", server.port));
@@ -196,6 +219,7 @@ mod tests {
             ("a, idp:8443", "idp:8443", "idp:443"),
             ("192.0.2.0/25", "192.0.2.127", "192.0.2.128"),
             ("192.0.2.1", "192.0.2.1", "192.0.2.11"),
+            ("*host", "myhost", "hosts"),
             ("192.0.*", "192.0.2.1", "198.51.100.1"),
             ("2001:db8::/32", "[2001:db8::1]", "[2001:db9::1]"),
             ("[2001:db8::1]:81", "[2001:db8::1]:81", "[2001:db8::1]:82"),
@@ -213,6 +237,9 @@ mod tests {
             let warnings = proxies(&format!("ALL_PROXY={url}")).unwrap().warnings;
             assert!(error.starts_with(PROXY) && warnings.len() == 1, "{warnings:?}");
             assert!(!(error + &warnings[0]).contains("hunter2"));
+        }
+        for text in ["socksProxyHost=p", "no_proxy=192.0.2.0/88,192.0.2.0/24"] {
+            assert_eq!(proxies(text).unwrap().warnings.len(), 1, "{text}");
         }
     }
 }

@@ -27,8 +27,8 @@ pub const NO_AUTHORIZER: &str = "no authorizer is configured; set authorizer.cla
 pub struct Permits<'p> {
     /// Whether somebody may do something with a thing.
     pub may: &'p dyn Fn(Operation, Kind, &str) -> bool,
-    /// Reports an operation that the request needs and that is denied.
-    pub on_denied: &'p dyn Fn(Operation, Kind, &str),
+    /// Reports an operation that the request needs, and whether it is allowed.
+    pub report: &'p dyn Fn(bool, Operation, Kind, &str),
     /// The name of a topic.
     pub name_of: &'p dyn Fn(TopicId) -> Option<String>,
     /// Whether there is a topic of this name.
@@ -36,12 +36,17 @@ pub struct Permits<'p> {
 }
 
 impl Permits<'_> {
-    /// Like `may`, and reports a denial.
+    /// Like `may`, and reports the decision.
     pub fn require(&self, operation: Operation, kind: Kind, name: &str) -> bool {
         let is_allowed = (self.may)(operation, kind, name);
-        if !is_allowed {
-            (self.on_denied)(operation, kind, name);
-        }
+        (self.report)(is_allowed, operation, kind, name);
+        is_allowed
+    }
+
+    /// Like `require` for a topic, but the same operation on the cluster also suffices.
+    fn require_on_topic_or_cluster(&self, operation: Operation, name: &str) -> bool {
+        let is_allowed = self.may_to_cluster(operation) || (self.may)(operation, Kind::Topic, name);
+        (self.report)(is_allowed, operation, Kind::Topic, name);
         is_allowed
     }
 
@@ -147,11 +152,10 @@ impl InParts for CreateTopicsRequest {
     type Answer = CreateTopicsResponse;
 
     fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<CreateTopicsResponse> {
-        let (error, may_all) =
-            (ErrorCode::TopicAuthorizationFailed, permits.may_to_cluster(Operation::Create));
+        let error = ErrorCode::TopicAuthorizationFailed;
         let name = |topic: &CreatableTopic| topic.name.clone();
         let topics = take_out(&mut self.topics, name, |topic| {
-            let may = may_all || permits.require(Operation::Create, Kind::Topic, &topic.name);
+            let may = permits.require_on_topic_or_cluster(Operation::Create, &topic.name);
             (!may).then(|| CreatableTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),
@@ -182,9 +186,6 @@ impl InParts for DeleteTopicsRequest {
     type Answer = DeleteTopicsResponse;
 
     fn withhold(&mut self, permits: &Permits<'_>) -> Withheld<DeleteTopicsResponse> {
-        if permits.may_to_cluster(Operation::Delete) {
-            return Withheld::default();
-        }
         let error = ErrorCode::TopicAuthorizationFailed;
         let refuse = |name: Option<&str>, topic_id: TopicId| {
             let called = name.map(str::to_owned).or_else(|| (permits.name_of)(topic_id))?;
@@ -192,7 +193,7 @@ impl InParts for DeleteTopicsRequest {
             if may(Operation::Describe) && !(permits.is_there)(&called) {
                 return None;
             }
-            (!permits.require(Operation::Delete, Kind::Topic, &called)).then(|| {
+            (!permits.require_on_topic_or_cluster(Operation::Delete, &called)).then(|| {
                 DeletableTopicResult {
                     // An unauthorized request by id must not reveal the topic's name.
                     name: (name.is_some() || may(Operation::Describe)).then(|| called.clone()),
@@ -295,7 +296,7 @@ mod tests {
             |id| named.iter().find(|(known, _)| *known == id).map(|(_, name)| (*name).to_owned());
         let is_there = |name: &str| name != "gone";
         let permits =
-            Permits { may: &may, on_denied: &|_, _, _| (), name_of: &name_of, is_there: &is_there };
+            Permits { may: &may, report: &|_, _, _, _| (), name_of: &name_of, is_there: &is_there };
         let new = |name: &str| CreatableTopic { name: name.to_owned(), ..Default::default() };
         let mut asked =
             CreateTopicsRequest { topics: vec![new("mine"), new("theirs")], ..Default::default() };

@@ -3,19 +3,23 @@
 use crate::parser::{decode, parse};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::path::Path;
 
 /// The system property that names a JAAS file. Weir also accepts it as a setting.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 const SECURITY_FILE: &str = "java.security.properties";
+const INCLUDE_DEPTH_MAX: usize = 16;
 /// The variables whose options reach Kafka's JVM. A later one takes precedence.
-const VARIABLES: [&str; 8] = [
+const VARIABLES: [&str; 10] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "KAFKA_HEAP_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
     "KAFKA_JMX_OPTS",
     "KAFKA_LOG4J_OPTS",
     "KAFKA_OPTS",
+    "EXTRA_ARGS",
     "_JAVA_OPTIONS",
 ];
 
@@ -84,9 +88,10 @@ impl JvmOptions {
 
     fn add(&mut self, text: &str) -> Result<(), String> {
         for word in words(text) {
-            let expanded = match word.strip_prefix('@') {
+            let expanded = match word.strip_prefix('@').or(word.strip_prefix("-XX:VMOptionsFile="))
+            {
                 Some(path) => {
-                    let text = String::from_utf8_lossy(&self.read(path)?).into_owned();
+                    let text = String::from_utf8_lossy(&self.read(path)?).replace('\u{feff}', "");
                     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
                     lines.flat_map(words).collect()
                 }
@@ -103,10 +108,27 @@ impl JvmOptions {
     fn with_security_file(mut self) -> Result<Self, String> {
         let Some(location) = self.system.get(SECURITY_FILE).cloned() else { return Ok(self) };
         let path = location.trim_start_matches('=').trim_start_matches("file:");
-        let entries = parse(&decode(&self.read(path)?));
-        let entries = entries.map_err(|why| format!("-D{SECURITY_FILE}={path}: {why}"))?;
-        self.security = entries.into_iter().map(|entry| (entry.name, entry.value)).collect();
-        Ok(self)
+        self.add_security_file(Path::new(path), 0).map(|()| self)
+    }
+
+    fn add_security_file(&mut self, path: &Path, depth: usize) -> Result<(), String> {
+        let failed = |why: String| format!("-D{SECURITY_FILE}={}: {why}", path.display());
+        if depth > INCLUDE_DEPTH_MAX {
+            return Err(failed("the file includes itself; remove that include".to_owned()));
+        }
+        let entries = parse(&decode(&self.read(&path.to_string_lossy())?));
+        for entry in entries.map_err(failed)? {
+            match entry.name.as_str() {
+                "include" if entry.value.contains("${") => {
+                    return Err(failed("an include has a variable; write its path".to_owned()));
+                }
+                "include" => {
+                    self.add_security_file(&path.with_file_name(entry.value.trim()), depth + 1)?
+                }
+                _ => drop(self.security.insert(entry.name, entry.value)),
+            }
+        }
+        Ok(())
     }
 
     /// The value of a system property.

@@ -35,7 +35,7 @@ pub enum Report<'a> {
         /// The peer's address.
         peer: Option<SocketAddr>,
     },
-    /// The authorizer allowed an operation on the cluster.
+    /// The authorizer allowed an operation.
     Allowed {
         /// The peer, or the client of a forwarded request.
         who: &'a Identity,
@@ -43,6 +43,8 @@ pub enum Report<'a> {
         key: ApiKey,
         /// The operation that the request needs.
         operation: Operation,
+        /// The type and name of the resource.
+        resource: (Kind, &'a str),
     },
     /// A TLS handshake or a SASL authentication failed.
     LoginFailed {

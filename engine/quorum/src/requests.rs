@@ -1,6 +1,7 @@
 //! Authorizes requests to the active controller, and responds once their records are committed.
 
 use crate::node::{Node, now_ms};
+use crate::reports::Report;
 use auth::acl::{CLUSTER, Kind};
 use controller::requests::{ControllerRequest, QuorumView, RequestHandler};
 use controller::{Controller, Requester};
@@ -85,26 +86,29 @@ async fn decide_for<R: ControllerRequest>(
     mut asked: R,
 ) -> R::Response {
     let who = &requester.identity;
-    let Some(guard) = &node.settings.guard else {
-        // Brokers without an authorizer refuse to serve a cluster that has rules.
-        if matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
-            return asked.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
-        }
-        return decide_as(node, Some(requester), &asked).await;
-    };
+    let guard = node.settings.guard.as_ref();
+    // Brokers without an authorizer refuse to serve a cluster that has rules.
+    if guard.is_none() && matches!(R::KEY, ApiKey::CreateAcls | ApiKey::DeleteAcls) {
+        return asked.rejected(ErrorCode::SecurityDisabled, Some(NO_AUTHORIZER));
+    }
     let looked_at = node.decide(|controller| {
         let state = controller.state();
         let may = |operation, kind, name: &str| {
-            guard.allows(&state.secured.acls, who, operation, (kind, name))
+            guard
+                .is_none_or(|guard| guard.allows(&state.secured.acls, who, operation, (kind, name)))
         };
         let name_of = |id| state.topics.get(&id).map(|topic| topic.name.clone());
         let is_there = |name: &str| state.names.contains_key(name);
         let is_first = Cell::new(true);
-        let on_denied = |operation, kind, name: &str| {
-            node.on_denied((who, R::KEY), operation, (kind, name), is_first.replace(false));
+        let report = |is_allowed, operation, kind, name: &str| {
+            let (key, resource) = (R::KEY, (kind, name));
+            match is_allowed {
+                true => (node.settings.report)(Report::Allowed { who, key, operation, resource }),
+                false => node.on_denied((who, key), operation, resource, is_first.replace(false)),
+            }
         };
         let permits =
-            Permits { may: &may, on_denied: &on_denied, name_of: &name_of, is_there: &is_there };
+            Permits { may: &may, report: &report, name_of: &name_of, is_there: &is_there };
         match to_cluster(R::KEY)
             .is_none_or(|needed| permits.require(needed, Kind::Cluster, CLUSTER))
         {

@@ -307,9 +307,10 @@ fn is_allowed(node: &Node, who: &Identity, operation: Operation) -> bool {
 /// Like `is_allowed`, and reports a denial.
 fn require(node: &Node, who: &Identity, key: ApiKey, operation: Operation) -> bool {
     let is_allowed = is_allowed(node, who, operation);
+    let resource = (Kind::Cluster, CLUSTER);
     match is_allowed {
-        true => (node.settings.report)(Report::Allowed { who, key, operation }),
-        false => node.on_denied((who, key), operation, (Kind::Cluster, CLUSTER), true),
+        true => (node.settings.report)(Report::Allowed { who, key, operation, resource }),
+        false => node.on_denied((who, key), operation, resource, true),
     }
     is_allowed
 }

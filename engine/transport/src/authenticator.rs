@@ -1,6 +1,6 @@
 //! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
-use crate::ClientCertificate;
+use crate::PeerCertificate;
 use crate::token_validator::TokenValidator;
 use auth::Identity;
 use auth::oauth::InitialResponse;
@@ -77,7 +77,7 @@ pub struct Login {
     known: Option<(Mechanism, Option<Nanos>)>,
     has_failed: bool,
     /// The client's certificate, if a CRL can revoke it.
-    pub certificate: Option<Arc<ClientCertificate>>,
+    pub certificate: Option<Arc<PeerCertificate>>,
     /// Whether the principal comes from a client certificate.
     pub is_by_certificate: bool,
     /// The SCRAM credential that the last completed exchange proved.

@@ -20,17 +20,21 @@ const REFUSED: [&str; 5] = [
 ];
 /// Algorithms that Weir does not have, in upper case. Java's `DH` and `ECDH` are key exchanges that
 /// exclude ECDHE.
-const ABSENT: &str = "SSLV2 SSLV2HELLO SSLV3 TLSV1 TLSV1.1 DTLSV1.0 DTLSV1.2 RC2 RC4 RC4_40 \
-    RC4_128 DES DES_CBC DES40_CBC 3DES 3DES_EDE_CBC DESEDE CBC AES_128_CBC AES_256_CBC CAMELLIA \
-    ANON NULL EXPORT MD2 MD4 MD5 MD2WITHRSA MD5WITHRSA SHA1 SHA-1 SHA224 SHA-224 SHA1WITHRSA \
-    SHA1WITHDSA SHA1WITHECDSA RSA_PKCS1_SHA1 ECDSA_SHA1 DSA_SHA1 HMACMD5 HMACSHA1 DSA DSS DH DHE \
-    DH_ANON DHE_DSS DHE_RSA DIFFIEHELLMAN ECDH ECDH_ANON ECDH_RSA ECDH_ECDSA K_NULL C_NULL M_NULL";
+const ABSENT: &str = "SSLV2 SSLV2HELLO SSLV3 TLSV1 TLSV1.1 DTLSV1.0 DTLSV1.2 RC2 RC4 DES DES40 3DES \
+    DESEDE CBC CCM CAMELLIA ARIA SEED IDEA ANON NULL EXPORT MD2 MD4 MD5 RIPEMD160 SHA1 SHA-1 SHA224 \
+    SHA-224 SHA3-224 SHA3-256 SHA3-384 SHA3-512 HMACMD5 HMACSHA1 DSA DSS DH DHE DIFFIEHELLMAN ECDH \
+    KRB5 PSK SRP";
 /// The parts of a cipher suite's name that disable only suites.
 const SUITE_PARTS: &str =
     "AES_128_GCM AES_256_GCM CHACHA20_POLY1305 CHACHA20-POLY1305 ECDHE_RSA ECDHE_ECDSA";
 
 fn lists(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed == word)
+}
+
+/// Whether a part of a name such as `RSA_EXPORT` or `MD5WITHRSA` is an algorithm that Weir lacks.
+fn is_absent(algorithm: &str) -> bool {
+    algorithm.split("WITH").flat_map(|part| part.split('_')).any(|part| lists(ABSENT, part))
 }
 
 fn is_true(value: Option<&str>) -> bool {
@@ -124,7 +128,7 @@ fn disable(entry: &str, suites: &mut Vec<SupportedCipherSuite>) -> Option<()> {
     let words: Vec<&str> = entry.split_whitespace().collect();
     let is_below = |bits: &str, smallest: u32| bits.parse().is_ok_and(|bits: u32| bits <= smallest);
     match words[..] {
-        [algorithm, ..] if lists(ABSENT, algorithm) => {}
+        [algorithm, ..] if is_absent(algorithm) => {}
         ["INCLUDE", "JDK.DISABLED.NAMEDCURVES"] => {}
         ["RSA" | "RSASSA-PSS", "KEYSIZE", "<", bits] if is_below(bits, 2048) => {}
         ["EC", "KEYSIZE", "<", bits] if is_below(bits, 256) => {}
@@ -161,7 +165,8 @@ mod tests {
         let (suites, groups) = remaining("").unwrap();
         let defaults = "SSLv3, TLSv1, TLSv1.1, DTLSv1.0, RC4, DES, MD5withRSA, DH keySize < 1024, \
                         EC keySize < 224, 3DES_EDE_CBC, anon, NULL, ECDH, TLS_RSA_*, \
-                        SHA1 jdkCA & usage TLSServer, RSA keySize < 1024";
+                        SHA1 jdkCA & usage TLSServer, RSA keySize < 1024, RSA_EXPORT, \
+                        DHE_DSS_EXPORT, DH_RSA, DES40_CBC, HmacMD5, RIPEMD160withECDSA";
         for (words, expected) in [
             (&*format!("-Djdk.tls.disabledAlgorithms='{defaults}'"), (suites, groups)),
             ("-Djdk.tls.client.protocols=TLSv1.3", (suites, groups)),

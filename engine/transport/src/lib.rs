@@ -6,7 +6,6 @@
 
 pub mod authenticator;
 mod cipher_suites;
-mod client_certificate;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod identity;
@@ -14,6 +13,7 @@ mod jvm_options;
 pub mod listener_security;
 mod mapping_rules;
 pub mod names;
+mod peer_certificate;
 mod protocol;
 mod reload;
 mod remedies;
@@ -27,7 +27,7 @@ pub mod tls;
 pub mod token_validator;
 mod trust;
 
-pub use client_certificate::ClientCertificate;
+pub use peer_certificate::PeerCertificate;
 pub use protocol::Protocol;
 pub use reload::Reloadable;
 pub use remedies::{TRUSTSTORE_REMEDY, describe_error};

@@ -2,10 +2,11 @@
 
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
+use crate::peer_certificate::Verifier;
 use crate::tls::{ListenerTls, listener_tls};
 use crate::token_validator::TokenValidator;
 use crate::trust::time::{date, now};
-use crate::{ClientCertificate, Protocol, Reloadable, Stream};
+use crate::{PeerCertificate, Protocol, Reloadable, Stream};
 use auth::jaas::Login as Jaas;
 use auth::sasl_server::{Mechanism, Mechanisms};
 use auth::{ANONYMOUS, Identity};
@@ -103,7 +104,7 @@ impl ListenerSecurity {
     #[must_use]
     pub fn crl_expiry_unix_seconds(&self) -> Option<u64> {
         let tls = self.tls.as_ref()?.current();
-        Some(tls.revoking_truststore()?.revocation_lists.as_ref()?.expiry())
+        Some(tls.truststore.as_ref()?.revocation_lists.as_ref()?.expiry())
     }
 
     /// Describes the problem and its remedy if one of the listener's CRLs has expired.
@@ -168,7 +169,8 @@ impl ListenerSecurity {
             }
         };
         let chain = stream.peer_chain();
-        let certificate = self.tls.as_ref().map(|tls| ClientCertificate::verify(tls, &chain));
+        let verifier = self.tls.clone().map(Verifier::Listener);
+        let certificate = verifier.map(|verifier| PeerCertificate::verify(verifier, &chain));
         // On a SASL listener, the SASL exchange decides the principal.
         let principal = match chain.first().filter(|_| !self.protocol.has_sasl()) {
             None => ANONYMOUS.to_owned(),

@@ -1,6 +1,9 @@
 //! The bytes between two ends of a connection: as they are, or within TLS.
 
-use crate::trust::rejection::to_io_error;
+use crate::Reloadable;
+use crate::peer_certificate::{PeerCertificate, Verifier};
+use crate::tls::ClientTls;
+use crate::trust::rejection::{Rejection, to_io_error};
 use runtime::buffer::SharedBytes;
 use runtime::page_cache::FileRange;
 use runtime::receive_buffer::{ReceiveBuffer, ReceivePool};
@@ -10,6 +13,7 @@ use rustls::pki_types::CertificateDer;
 use std::cell::RefCell;
 use std::io::{self, BufRead as _, Write as _};
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// So much is encrypted at once: others have their turn while it is sent, and a large answer is not there twice.
 const SEND_AT_ONCE_BYTES: usize = 256 * 1024;
@@ -23,6 +27,8 @@ pub struct Stream {
 struct Tls {
     session: RefCell<Session>,
     received: Received,
+    /// Present on a client's stream if CRLs apply to the server.
+    server: Option<Box<PeerCertificate>>,
 }
 
 /// What came and is not decrypted yet.
@@ -53,6 +59,7 @@ impl PackedStream {
         let tls = self.tls.map(|(session, received)| Tls {
             session: session.into(),
             received: Received::with(&received, Rc::clone(pool)),
+            server: None,
         });
         Stream { socket: Rc::new(self.socket), tls }
     }
@@ -75,7 +82,11 @@ impl Stream {
         pool: Rc<RefCell<ReceivePool>>,
     ) -> io::Result<Self> {
         session.set_buffer_limit(None);
-        let tls = Tls { session: RefCell::new(session), received: Received::with(&[], pool) };
+        let tls = Tls {
+            session: RefCell::new(session),
+            received: Received::with(&[], pool),
+            server: None,
+        };
         let stream = Self { socket, tls: Some(tls) };
         let tls = stream.tls.as_ref().expect("set above");
         loop {
@@ -99,6 +110,19 @@ impl Stream {
                 return Err(error);
             }
         }
+    }
+
+    /// Makes every later send and receive fail once the client's CRLs revoke the server.
+    ///
+    /// # Errors
+    /// The current CRLs reject the server.
+    pub fn watch_revocation(&mut self, client: &Arc<Reloadable<ClientTls>>) -> Result<(), String> {
+        let verifier = Verifier::Client(Arc::clone(client));
+        let server = PeerCertificate::verify(verifier, &self.peer_chain())?;
+        if let Some(tls) = &mut self.tls {
+            tls.server = server.map(Box::new);
+        }
+        Ok(())
     }
 
     /// Whether what is sent is encrypted.
@@ -125,6 +149,7 @@ impl Stream {
     /// As `Socket::send`.
     pub async fn send(&self, pieces: &mut Vec<SharedBytes>) -> io::Result<()> {
         let Some(tls) = &self.tls else { return self.socket.send(pieces).await };
+        tls.check_server()?;
         let mut waiting = 0;
         for piece in pieces.iter() {
             for part in piece.chunks(SEND_AT_ONCE_BYTES) {
@@ -178,6 +203,7 @@ impl Stream {
     ) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket.receive(buffer, frame_bytes).await };
         loop {
+            tls.check_server()?;
             if let Some(taken) = tls.take(buffer)? {
                 return Ok(taken);
             }
@@ -193,7 +219,7 @@ impl Stream {
     /// When somebody else has its socket, too.
     #[must_use]
     pub fn pack(self) -> PackedStream {
-        let tls = self.tls.map(|Tls { session, received }| {
+        let tls = self.tls.map(|Tls { session, received, .. }| {
             let buffer = received.buffer.borrow();
             (session.into_inner(), buffer.as_ref().expect("nobody receives now").bytes().to_vec())
         });
@@ -258,6 +284,13 @@ impl Drop for Received {
 }
 
 impl Tls {
+    fn check_server(&self) -> io::Result<()> {
+        match self.server.as_ref().is_some_and(|server| server.is_revoked()) {
+            true => Err(to_io_error(Rejection::Revoked.into())),
+            false => Ok(()),
+        }
+    }
+
     /// Decrypts what came, as far as there is room for it. False: nothing was left to decrypt.
     fn decrypt(&self) -> io::Result<bool> {
         let mut received = self.received.buffer.borrow_mut();

@@ -16,28 +16,43 @@ use std::sync::Arc;
 /// # Errors
 /// The error is one line that names the setting and the remedy. It holds no key and no password.
 pub fn client_config(properties: &BTreeMap<String, String>) -> Result<Arc<ClientConfig>, String> {
+    client_tls(properties).map(|tls| Arc::clone(&tls.config))
+}
+
+/// The TLS configuration of a client, with the truststore that can revoke its open connections.
+pub struct ClientTls {
+    /// The configuration for new connections.
+    pub config: Arc<ClientConfig>,
+    /// Present if the client verifies servers.
+    pub(crate) truststore: Option<Arc<Truststore>>,
+}
+
+/// Builds the TLS configuration of a client whose connections outlast a reload of its CRLs.
+///
+/// # Errors
+/// As [`client_config`].
+pub fn client_tls(properties: &BTreeMap<String, String>) -> Result<Arc<ClientTls>, String> {
     check_store_types(properties)?;
     let (provider, versions) = cipher_suites::enabled(properties, Side::Client)?;
     let verification =
         choice(properties, "enable.ssl.certificate.verification", &["true", "false", "1", "0"])?;
     let verifies_chain = !matches!(verification, Some("false" | "0"));
     let algorithms = provider.signature_verification_algorithms;
-    let verifier = ServerVerifier {
-        verifies_host_name: verifies_host_name(properties)?,
-        truststore: verifies_chain
-            .then(|| Truststore::of_client(properties, algorithms))
-            .transpose()?,
-        algorithms,
-    };
+    let verifies_host_name = verifies_host_name(properties)?;
+    let truststore = verifies_chain.then(|| Truststore::of_client(properties, algorithms));
+    let truststore = truststore.transpose()?.map(Arc::new);
+    let verifier =
+        ServerVerifier { verifies_host_name, truststore: truststore.clone(), algorithms };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&versions)
         .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(Arc::new(match Identities::load(properties)? {
+    let config = Arc::new(match Identities::load(properties)? {
         Some(identities) => builder.with_client_cert_resolver(Arc::new(identities)),
         None => builder.with_no_client_auth(),
-    }))
+    });
+    Ok(Arc::new(ClientTls { config, truststore }))
 }
 
 /// Builds the TLS configuration of a listener.
@@ -53,14 +68,7 @@ pub(crate) struct ListenerTls {
     pub(crate) config: Arc<ServerConfig>,
     pub(crate) expiry_unix_seconds: Option<i64>,
     /// Present if the listener asks clients for a certificate.
-    truststore: Option<Arc<Truststore>>,
-}
-
-impl ListenerTls {
-    /// The truststore, if the listener checks client certificates against CRLs.
-    pub(crate) fn revoking_truststore(&self) -> Option<&Truststore> {
-        self.truststore.as_deref().filter(|truststore| truststore.revocation_lists.is_some())
-    }
+    pub(crate) truststore: Option<Arc<Truststore>>,
 }
 
 pub(crate) fn listener_tls(properties: &Properties) -> Result<Arc<ListenerTls>, String> {

@@ -247,16 +247,16 @@ impl Authorizer {
         image: &MetadataImage,
         asked: &mut R,
     ) -> Option<Withheld<R::Response>> {
-        if !self.are_bounded() {
-            return None;
-        }
+        self.looked_up.as_ref()?;
         let may = |operation, kind, name: &str| self.may(operation, kind, name);
         let name_of = |id| image.by_id.get(&id).map(|topic| topic.name.to_string());
         let is_there = |name: &str| image.topic(name).is_some();
-        let on_denied = |operation, kind, name: &str| self.report(false, operation, kind, name);
+        let report = |is_allowed, operation, kind, name: &str| {
+            self.report(is_allowed, operation, kind, name);
+        };
         asked.withhold(&Permits {
             may: &may,
-            on_denied: &on_denied,
+            report: &report,
             name_of: &name_of,
             is_there: &is_there,
         })

@@ -455,8 +455,7 @@ where
         let is_answering =
             !self.pipeline.waiting.borrow().is_empty() || self.pipeline.unsent_bytes() > 0;
         // What was sent meanwhile counts as well.
-        let is_throttled = self.pipeline.throttling.muted_until().is_some();
-        if self.pipeline.has_sent.replace(false) || is_answering || is_throttled {
+        if self.pipeline.has_sent.replace(false) || is_answering {
             self.silent_since = None;
             return Ok(false);
         }

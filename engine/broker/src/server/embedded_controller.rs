@@ -4,7 +4,6 @@
 use crate::observe::audit::{self, CONTROLLER as COMPONENT};
 use crate::server::host_limits::CONTROLLER_THREAD;
 use crate::server::startup_checks::Owner;
-use auth::acl::{CLUSTER, Kind};
 use config::listeners::Endpoint;
 use config::logging::{Level, event, limited, line};
 use config::{Config, ControllerConfig};
@@ -91,8 +90,8 @@ fn log(report: Report<'_>) {
             audit::authenticated(listener, who, mechanism);
         }
         Report::Revoked { who, peer } => audit::certificate_revoked(who, peer),
-        Report::Allowed { who, key, operation } => {
-            audit::access(who, key, operation, (Kind::Cluster, CLUSTER));
+        Report::Allowed { who, key, operation, resource } => {
+            audit::access(who, key, operation, resource);
         }
         Report::Denied { who, key, operation, resource } => {
             audit::authorization(false, who, key, operation, resource);

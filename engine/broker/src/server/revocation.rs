@@ -8,7 +8,7 @@ use auth::scram::{Credential, Hash};
 use runtime::socket::Socket;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use transport::ClientCertificate;
+use transport::PeerCertificate;
 use transport::authenticator::Login;
 
 /// The credentials on which a connection's access rests. The connection and its acceptor share it.
@@ -23,7 +23,7 @@ struct Proof {
     who: Arc<Identity>,
     /// The mechanism's hash, the user and the credential.
     scram: Option<(Hash, String, Credential)>,
-    certificate: Option<Arc<ClientCertificate>>,
+    certificate: Option<Arc<PeerCertificate>>,
 }
 
 impl Access {

@@ -25,6 +25,9 @@ struct Session {
     /// Of the request that is to come next.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
+    /// Counts the responses with records, and selects the partition that is read first. The epoch
+    /// would skip partitions, because throttled and empty responses advance it too.
+    rotation: usize,
     peer: Option<SocketAddr>,
     slot: Slot,
 }
@@ -63,8 +66,13 @@ impl ShareSessions {
         if change.epoch == OPENS {
             let slot = sessions.remove(member).map(|old| old.slot).or_else(|| self.slots.take());
             let slot = slot.ok_or(ErrorCode::ShareSessionLimitReached)?;
-            let opened =
-                Session { epoch: OPENS, partitions: BTreeSet::new(), peer: change.peer, slot };
+            let opened = Session {
+                epoch: OPENS,
+                partitions: BTreeSet::new(),
+                rotation: 1,
+                peer: change.peer,
+                slot,
+            };
             sessions.insert(member.clone(), opened);
         }
         let session = sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
@@ -77,9 +85,16 @@ impl ShareSessions {
         session.partitions.extend(change.added);
         change.forgotten.iter().for_each(|id| _ = session.partitions.remove(id));
         let mut partitions = Vec::from_iter(session.partitions.iter().copied());
-        let first = session.epoch as usize % partitions.len().max(1);
+        let first = session.rotation % partitions.len().max(1);
         partitions.rotate_left(first);
         Ok(partitions)
+    }
+
+    /// Lets the next partition come first, because the member has acquired records.
+    pub(crate) fn on_delivery(&self, member: &Member) {
+        if let Some(session) = self.sessions.borrow_mut().get_mut(member) {
+            session.rotation += 1;
+        }
     }
 
     /// Whether a member fetches from all of these already.
@@ -121,6 +136,22 @@ mod tests {
         assert_eq!(open(&first, 1), None, "a member that reopens its session keeps its slot");
         first.on_closed(peer(2));
         assert_eq!(open(&second, 3), None);
+    }
+
+    #[test]
+    fn every_partition_comes_first_in_turn_when_every_other_response_is_empty() {
+        let sessions = ShareSessions::new(Slots::new(1));
+        let (member, added) = (Member { group: "g".into(), id: "m".into() }, [0, 1].map(partition));
+        let mut served = Vec::new();
+        for epoch in 0..6 {
+            let change = Change { epoch, peer: None, added: &added, forgotten: &[] };
+            let first = sessions.change(&member, &change).unwrap()[0];
+            if epoch % 2 == 0 {
+                sessions.on_delivery(&member);
+                served.push(first.partition.0);
+            }
+        }
+        assert_eq!(served, [1, 0, 1]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The audit log: its events, its rotation, and a destination that does not keep up.
 
 use crate::common::logged::{Logged, refusal, serve, temporary};
-use crate::common::{Client, batch, fetch_all};
+use crate::common::{Client, batch, fetch_all, free_port};
 use crate::oauth_provider::until;
 use model::ErrorCode;
 use serde_json::Value;
@@ -65,7 +65,7 @@ fn every_kind_of_event_is_recorded_whatever_the_log_level() {
     runtime::process::terminate(broker.child.id());
     assert!(broker.child.wait().unwrap().success());
     let access = ["principal", "operation", "resource"];
-    assert_eq!(events(&file, "first_access", &access), ["User:boss Write t"]);
+    assert_eq!(events(&file, "first_access", &access), ["User:boss Create t", "User:boss Write t"]);
     assert_eq!(events(&file, "denial", &access), ["User:intern Write t"; 30]);
     let changes = events(&file, "admin_change", &["message", "topic", "principal"]);
     assert_eq!(changes, ["Created a topic. t User:boss"]);
@@ -81,12 +81,30 @@ fn access_is_recorded_without_an_authorizer_and_a_renamed_file_is_replaced() {
     let (mut client, access) = (broker.client(), ["principal", "operation", "resource"]);
     client.create("t", 1);
     client.produce("t", -1, &batch(1, 10)).unwrap();
-    until("the write is recorded", || !events(&file, "first_access", &access).is_empty());
+    until("the write is recorded", || events(&file, "first_access", &access).len() == 2);
     std::fs::rename(&file, &rotated).unwrap();
     fetch_all(&mut client, 0, 0);
     broker.stop();
-    assert_eq!(events(&rotated, "first_access", &access), ["User:ANONYMOUS Write t"]);
+    assert_eq!(
+        events(&rotated, "first_access", &access),
+        ["User:ANONYMOUS Create t", "User:ANONYMOUS Write t"]
+    );
     assert_eq!(events(&file, "first_access", &access), ["User:ANONYMOUS Read t"]);
+}
+
+#[test]
+fn the_controller_records_the_access_of_a_forwarded_request() {
+    let (dir, [first, second]) = (temporary(), [free_port(), free_port()]);
+    let listeners = format!(
+        "--override=listeners=PLAINTEXT://127.0.0.1:{first},CONTROLLER://127.0.0.1:{second}"
+    );
+    let file = dir.path().join("audit.log");
+    let flags = [&listeners, "--process.roles=broker,controller"];
+    let node = Logged::start(command(dir.path(), &file, &flags));
+    node.client().patient().create("t", 1);
+    node.stop();
+    let accesses = events(&file, "first_access", &["api", "operation", "resource"]);
+    assert!(accesses.contains(&"CreateTopics Create t".to_owned()), "{accesses:?}");
 }
 
 #[test]

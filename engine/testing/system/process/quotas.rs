@@ -299,13 +299,16 @@ fn a_muted_connection_is_closed_once_it_is_idle_and_similar_ids_keep_their_own_s
     let broker = Logged::start(serve(&[], dir.path(), &flags));
     broker.client().create("t", 1);
     set(&mut broker.client(), ("client-id", None), "producer_byte_rate", Some(1.0));
-    for id in ["\x1b", "\\u{1b}"] {
-        let mut client = broker.client();
+    for (id, requests) in [("\x1b", 2), ("\\u{1b}", 2), ("silent", 1)] {
+        let mut client = broker.client().patient();
         let frame = client.produce_frame("t", 0, &[(0, &batch(1, 50_000))]);
         let payload =
             [&frame[4..12], &(id.len() as i16).to_be_bytes(), id.as_bytes(), &frame[18..]].concat();
-        client.send(&[&(payload.len() as i32).to_be_bytes(), &payload[..]].concat().repeat(2));
-        client.stream.shutdown(Shutdown::Write).unwrap();
+        client
+            .send(&[&(payload.len() as i32).to_be_bytes(), &payload[..]].concat().repeat(requests));
+        if requests > 1 {
+            client.stream.shutdown(Shutdown::Write).unwrap();
+        }
         let is_reset = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionReset;
         assert!(client.stream.peek(&mut [0]).map_or_else(is_reset, |bytes| bytes == 0));
     }

@@ -14,6 +14,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
 use testkit::Command;
+use wire::messages::{MetadataRequest, MetadataResponse};
 
 type Connection = StreamOwned<ClientConnection, TcpStream>;
 
@@ -135,6 +136,32 @@ fn a_reloaded_crl_closes_exactly_the_revoked_connections_of_brokers_and_controll
 }
 
 #[test]
+fn an_open_connection_to_a_server_fails_once_the_crl_of_the_client_revokes_it() {
+    let pki = Pki::new();
+    pki.publish(&[], 3000);
+    let broker = Logged::start(pki.node(&[]));
+    let settings = [
+        ("security.protocol", "SSL".to_owned()),
+        ("ssl.endpoint.identification.algorithm", String::new()),
+        ("ssl.keystore.key", pki.issue(1)),
+        ("ssl.truststore.location", pki.path("ca.pem")),
+        ("ssl.crl.location", pki.path("crl.pem")),
+    ];
+    let security = client::Security::of(&settings.map(|(name, value)| (name.into(), value)).into());
+    let settings = client::Settings { security: Arc::new(security.unwrap()), ..Default::default() };
+    let done = runtime::Runtime::new(runtime::Io::Host).unwrap().block_on(async {
+        let mut connection = client::Connection::open(&broker.address, &settings).await.unwrap();
+        for (serial, is_open) in [(99, true), (100, false)] {
+            pki.publish(&[serial], 3000);
+            assert_eq!(settings.security.reload_tls(), Some(Ok(true)));
+            let response = connection.ask::<_, MetadataResponse>(&MetadataRequest::default()).await;
+            assert_eq!(response.is_ok(), is_open, "{response:?}");
+        }
+    });
+    done.unwrap();
+}
+
+#[test]
 fn an_expired_crl_admits_nobody_and_an_unreadable_one_stops_the_start() {
     let pki = Pki::new();
     let crl = format!("--ssl.crl.location={}", pki.path("crl.pem"));
@@ -157,14 +184,19 @@ fn a_restriction_in_jvm_options_is_obeyed_or_stops_the_start() {
     for (variable, name) in [
         ("KAFKA_OPTS", "com.sun.net.ssl.checkRevocation"),
         ("JAVA_TOOL_OPTIONS", "com.sun.net.ssl.checkRevocation"),
+        ("KAFKA_GC_LOG_OPTS", "com.sun.net.ssl.checkRevocation"),
+        ("EXTRA_ARGS", "com.sun.net.ssl.checkRevocation"),
         ("KAFKA_JVM_PERFORMANCE_OPTS", "java.security.manager"),
     ] {
         let started = Logged::try_start(pki.node(&[]).env(variable, format!("-D{name}=true")));
         assert!(started.err().unwrap().1.contains(name), "{variable}");
     }
-    pki.replace("java.security", "jdk.tls.disabledAlgorithms=SSLv3, TLSv1, \\\n  TLSv1.2, RC4\n");
+    pki.replace("java.security", "include policy\n");
+    let option = format!("\u{feff}-Djava.security.properties={}", pki.path("java.security"));
+    pki.replace("options", &option);
+    pki.replace("policy", "jdk.tls.disabledAlgorithms=SSLv3, TLSv1, \\\n  TLSv1.2, RC4\n");
     let mut command = pki.node(&[]);
-    command.env("KAFKA_OPTS", format!("-Djava.security.properties={}", pki.path("java.security")));
+    command.env("KAFKA_OPTS", format!("-XX:VMOptionsFile={}", pki.path("options")));
     let broker = Logged::start(command);
     let serves = |version| is_served(&mut connect(&broker.address, &pki.client(1, version)));
     assert_eq!(["TLSv1.2", "TLSv1.3"].map(serves), [false, true]);

@@ -139,4 +139,11 @@ fn a_listener_needs_a_current_crl_of_the_issuer_and_obeys_those_above_it() {
     for trusted in [root, &team] {
         assert_fails(admit_with(trusted, crl(root, &[5], 3000) + &current), "Revoked");
     }
+    assert_fails(admit_with(&team, crl(&Party::ca("team"), &[], 3000)), "another key has signed");
+    let revoking = crate::stores::pem::blocks(crl(root, &[5], 3000).as_bytes()).unwrap();
+    let (der, text) = (&revoking[0].der().unwrap()[..], current.as_bytes());
+    for parts in [[der, b"", text], [text, der, b"\n"], [der, b"\r\n", text]] {
+        std::fs::write(&path, parts.concat()).unwrap();
+        assert_fails(admit(&client, root, &[("ssl.crl.location", &path)]), "Revoked");
+    }
 }

@@ -19,6 +19,11 @@ const MALFORMED: &str =
     "the file is not a CRL in PEM or DER; create one: openssl ca -gencrl -out NEW.crl";
 const INCOMPLETE: &str = "a CRL is a delta CRL, is indirect, covers only some reasons, or has an \
     unknown critical extension; use the complete CRL of each CA";
+const WEAK_SIGNATURE: &str = "a CRL is signed with an unsupported algorithm, such as SHA-1; create \
+    it again: openssl ca -gencrl -md sha256 -out NEW.crl";
+const WRONG_SIGNATURE: &str = "a CRL names a CA of the truststore, but another key has signed it; \
+    use the CRL of that CA, or add the CA that signed it to the truststore";
+const NOT_VALID_YET: &str = "a CRL is not valid yet; check the clocks of the CA and of this host";
 
 /// What identifies a certificate of a verified path on a CRL.
 #[derive(Debug)]
@@ -144,17 +149,47 @@ impl List {
 pub(crate) struct RevocationLists(Vec<List>);
 
 impl RevocationLists {
-    /// Parses PEM blocks, or consecutive DER values.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let lists = match Values(bytes).all(Values::any).filter(|_| bytes.starts_with(&[SEQUENCE]))
-        {
-            Some(values) => values.iter().map(|one| Ok(List::parse(one.encoded)?)).collect(),
-            None => {
-                let blocks = pem::blocks(bytes)?.into_iter().filter(|one| one.label == "X509CRL");
-                blocks.map(|one| Ok(List::parse(&one.der()?)?)).collect::<Result<Vec<_>, String>>()
+    /// Parses PEM blocks and DER values in any order, as a concatenation of files has them.
+    pub(crate) fn parse(mut bytes: &[u8]) -> Result<Self, String> {
+        let mut lists = Vec::new();
+        while !bytes.is_empty() {
+            // The header of a long sequence is not valid UTF-8, so it cannot be part of the text.
+            let der_at = bytes.windows(2).position(|pair| matches!(pair, [SEQUENCE, 0x81..=0x84]));
+            let (text, der) = bytes.split_at(der_at.unwrap_or(bytes.len()));
+            for block in pem::blocks(text)?.iter().filter(|one| one.label == "X509CRL") {
+                lists.push(List::parse(&block.der()?)?);
+            }
+            let mut values = Values(der);
+            if !values.is_empty() {
+                lists.push(List::parse(values.any().ok_or(MALFORMED)?.encoded)?);
+            }
+            bytes = values.0;
+        }
+        Some(lists).filter(|lists| !lists.is_empty()).map(Self).ok_or_else(|| MALFORMED.to_owned())
+    }
+
+    /// Fails if the file has CRLs of an issuer and none of them can count, because every
+    /// certificate of that issuer would be rejected. Only an anchor's signature can be checked yet.
+    pub(super) fn check_usable(
+        &self,
+        anchors: &[Certificate],
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<(), &'static str> {
+        let problem_of = |list: &List| {
+            let mut issuers = anchors.iter().filter(|ca| ca.subject == list.issuer).peekable();
+            if list.signed.algorithms(algorithms).next().is_none() {
+                Some(WEAK_SIGNATURE)
+            } else if list.this_update > now() + CLOCK_SKEW_S {
+                Some(NOT_VALID_YET)
+            } else {
+                let is_anchors = issuers.peek().is_some();
+                let is_signed = issuers.any(|ca| list.is_signed_by(&ca.key, algorithms));
+                (is_anchors && !is_signed).then_some(WRONG_SIGNATURE)
             }
         };
-        Some(lists?).filter(|lists| !lists.is_empty()).map(Self).ok_or_else(|| MALFORMED.to_owned())
+        let problems: Vec<_> = self.0.iter().map(|list| (&list.issuer, problem_of(list))).collect();
+        let unusable = problems.iter().find(|(issuer, _)| !problems.contains(&(issuer, None)));
+        unusable.and_then(|(_, problem)| *problem).map_or(Ok(()), Err)
     }
 
     /// Whether a CRL lists one of these certificates. An expired CRL still revokes. So does one

@@ -91,7 +91,12 @@ impl Truststore {
         }
         anchors.retain(Certificate::may_be_anchor);
         let source = Source::first(properties, &["ssl.crl.location"]);
-        let revocation_lists = source.map(|one| one.parse(RevocationLists::parse)).transpose()?;
+        let parse = |bytes: &[u8]| {
+            let lists = RevocationLists::parse(bytes)?;
+            lists.check_usable(&anchors, &algorithms)?;
+            Ok(lists)
+        };
+        let revocation_lists = source.map(|one| one.parse(parse)).transpose()?;
         jvm_options::check_revocation(revocation_lists.is_some())?;
         Ok(Self { pinned, anchors, revocation_lists, subjects, is_public: false, algorithms })
     }

@@ -30,7 +30,7 @@ fn verify_handshake(
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
     /// `None` means `enable.ssl.certificate.verification=false`: any certificate is accepted.
-    pub(crate) truststore: Option<Truststore>,
+    pub(crate) truststore: Option<Arc<Truststore>>,
     pub(crate) verifies_host_name: bool,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
 }

@@ -90,8 +90,7 @@ async fn fetch(
         named.refuse_unreadable(&authorizer, &shares.image(), &mut partitions);
     }
     let (ends, only_says) = (epoch == ENDS, asked.is_renew_ack);
-    let wait_max_ms = if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS };
-    let wait_ms = asked.max_wait_ms.clamp(0, wait_max_ms) as u64;
+    let wait_ms = wait_ms_of(request, asked.max_wait_ms);
     let mut deadline = clock::now() + Duration::from_millis(wait_ms);
     let open = shard.requests.open(0);
     let bytes_asked = usize::try_from(asked.max_bytes).unwrap_or(0);
@@ -122,8 +121,10 @@ async fn fetch(
         let bytes = given.iter().flat_map(|one| &one.records).map(|piece| piece.len()).sum();
         held.set(bytes);
         reserved.into_iter().for_each(|reserved| reserved.settle(bytes));
-        let is_urgent = bytes > 0 || given.iter().any(Given::is_refused);
-        if is_urgent || is_late || ends || only_says {
+        if bytes > 0 {
+            shard.share_sessions.on_delivery(&member);
+        }
+        if bytes > 0 || given.iter().any(Given::is_refused) || is_late || ends || only_says {
             return Ok(joined(given, acknowledged));
         }
         if !given.is_empty() {
@@ -134,6 +135,10 @@ async fn fetch(
         let Some((_, stale)) = news else { return Ok(acknowledged) };
         moved = with_news(shard, &partitions, stale, version).await;
     }
+}
+
+fn wait_ms_of(request: &Request, max_wait_ms: i32) -> u64 {
+    max_wait_ms.clamp(0, if request.may_wait { MAX_WAIT_MS } else { SHORT_WAIT_MS }) as u64
 }
 
 fn wanted_by(asked: &ShareFetchRequest) -> Wanted {
