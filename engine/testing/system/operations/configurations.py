@@ -197,7 +197,7 @@ def dynamic_configuration_in_both_modes(d):
 def many_topics(d):
     """A topic costs no more bytes when there are many, and each one survives a kill."""
     node = d.start("listeners=PLAINTEXT://127.0.0.1:9092\nweir.metrics.listen=127.0.0.1:9094")
-    client, names = d.client(9092), [f"topic-{n}" for n in range(300)]
+    client, names = d.client(9092), [f"topic-{n}" for n in range(400)]
     admin, totals = d.admin(client), []
     for number, name in enumerate(names):
         if number % 50 == 0:
@@ -206,9 +206,10 @@ def many_topics(d):
             lines = page.getresponse().read().decode().splitlines()
             totals.append(sum(float(x.split()[1]) for x in lines if x.startswith(WRITTEN)))
         assert error_of(admin.create_topics([NewTopic(name, 1, 1)])) is None
-        if number == 280:
+        if number == 380:
             assert error_of(admin.delete_topics(["topic-0"])) is None
-    assert 0 < totals[5] - totals[4] < 1.2 * (totals[3] - totals[2]), totals
+    # A catalog below 8 KiB, about 230 topics, is rewritten whole for older releases.
+    assert 0 < totals[7] - totals[6] < totals[3] - totals[2], totals
     assert set(admin.list_topics().topics) == set(names[1:])
     assert produce(client, names[-1], b"kept") is None
     node.kill()
