@@ -5,13 +5,10 @@
 //! Checked: a member begins to use a partition only when nobody else who is in the group uses it; no committed offset
 //! is lost or goes back; once the faults end, the group settles and every partition is read.
 
-use coordinator::{
-    Answer, Client, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator, LogRecord, Now,
-    ShareGroupConfig, StreamsGroupConfig, Ticket, read_record,
-};
+use crate::coordinator_host::{CoordinatorHost, Next, ticket};
+use coordinator::{Answer, Client, ConsumerGroupConfig};
 use model::{ErrorCode, TopicId};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use wire::consumer_protocol::{assignment, partitions_of, subscription};
 use wire::messages::*;
 
@@ -115,25 +112,12 @@ enum Event {
     Step(usize),
     Arrives { member: usize, request: u64, life: u64, what: Request },
     Returns { member: usize, request: u64, response: Response },
-    Durable { end: usize, log: u64 },
     Fault,
 }
 
 struct Rig {
-    random: u64,
-    now: u64,
-    events: BinaryHeap<Reverse<(u64, u64)>>,
-    bodies: BTreeMap<u64, Event>,
-    numbers: u64,
-    coordinator: GroupCoordinator,
+    host: CoordinatorHost<Event, Response>,
     partitions: i32,
-    log: Vec<LogRecord>,
-    durable: usize,
-    /// Counts crashes.
-    life: u64,
-    /// Counts crashes and rewritings.
-    log_number: u64,
-    held: VecDeque<(usize, usize, u64, Response)>,
     members: Vec<Member>,
     /// The largest offset whose commit was acknowledged.
     acknowledged: BTreeMap<i32, i64>,
@@ -143,25 +127,6 @@ struct Rig {
     outcome: Outcome,
 }
 
-fn config() -> CoordinatorConfig {
-    CoordinatorConfig {
-        session_timeout_ms_min: 1,
-        session_timeout_ms_max: 1_800_000,
-        initial_rebalance_delay_ms: 500,
-        groups_max: 1000,
-        group_size_max: 100,
-        offset_metadata_bytes_max: 4096,
-        offsets_retention_ms: 7 * 86_400_000,
-        share: ShareGroupConfig::default(),
-        streams: StreamsGroupConfig::default(),
-        consumer: ConsumerGroupConfig {
-            session_timeout_ms: SESSION_MS as u64,
-            heartbeat_interval_ms: HEARTBEAT_MS as i32,
-            ..Default::default()
-        },
-    }
-}
-
 /// Runs one seed.
 ///
 /// # Panics
@@ -169,15 +134,15 @@ fn config() -> CoordinatorConfig {
 #[must_use]
 pub fn run(seed: u64) -> Outcome {
     let mut rig = Rig::new(seed);
-    while rig.now < CHAOS_MS {
-        rig.at(rig.now, Event::Fault);
-        let until = rig.now + 200 + rig.below(6_000);
+    while rig.host.now < CHAOS_MS {
+        rig.host.at(rig.host.now, Event::Fault);
+        let until = rig.host.now + 200 + rig.host.below(6_000);
         rig.go_on(until.min(CHAOS_MS));
     }
     for member in 0..rig.members.len() {
         rig.members[member].frozen_until = 0;
         rig.members[member].is_away = false;
-        rig.step_later(rig.now + 1, member);
+        rig.step_later(rig.host.now + 1, member);
     }
     rig.go_on(CHAOS_MS + QUIET_MS);
     rig.check_settled();
@@ -186,29 +151,24 @@ pub fn run(seed: u64) -> Outcome {
 
 impl Rig {
     fn new(seed: u64) -> Self {
+        let config = ConsumerGroupConfig {
+            session_timeout_ms: SESSION_MS as u64,
+            heartbeat_interval_ms: HEARTBEAT_MS as i32,
+            ..Default::default()
+        };
         let mut rig = Self {
-            random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x2545_f491_4f6c_dd1d,
-            now: 0,
-            events: BinaryHeap::new(),
-            bodies: BTreeMap::new(),
-            numbers: 0,
-            coordinator: GroupCoordinator::new(config(), seed),
+            host: CoordinatorHost::new(seed, 0x2545_f491_4f6c_dd1d, config),
             partitions: PARTITIONS,
-            log: Vec::new(),
-            durable: 0,
-            life: 0,
-            log_number: 0,
-            held: VecDeque::new(),
             members: Vec::new(),
             acknowledged: BTreeMap::new(),
             floors: BTreeMap::new(),
             was_consumer_group: false,
             outcome: Outcome::default(),
         };
-        for number in 0..2 + rig.below(4) {
-            let is_static = rig.below(3) == 0;
+        for number in 0..2 + rig.host.below(4) {
+            let is_static = rig.host.below(3) == 0;
             // A third of the runs has one protocol only.
-            let protocol = match (seed % 3, rig.below(2)) {
+            let protocol = match (seed % 3, rig.host.below(2)) {
                 (0, _) | (_, 0) => Protocol::Consumer,
                 _ => Protocol::Classic,
             };
@@ -230,38 +190,15 @@ impl Rig {
                 frozen_until: 0,
             });
             rig.begin_anew(rig.members.len() - 1);
-            let at = rig.below(3_000);
+            let at = rig.host.below(3_000);
             rig.step_later(at, rig.members.len() - 1);
         }
         rig
     }
 
-    fn below(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ mixed >> 31) % limit.max(1)
-    }
-
-    fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
-    }
-
-    fn at(&mut self, at: u64, event: Event) {
-        let number = self.number();
-        self.events.push(Reverse((at, number)));
-        self.bodies.insert(number, event);
-    }
-
     fn step_later(&mut self, at: u64, member: usize) {
         self.members[member].steps_at = at;
-        self.at(at, Event::Step(member));
-    }
-
-    fn time(&self) -> Now {
-        Now { ms: self.now, unix_ms: 1_700_000_000_000 + self.now as i64 }
+        self.host.at(at, Event::Step(member));
     }
 
     fn topics(&self) -> BTreeMap<String, (TopicId, i32)> {
@@ -269,49 +206,40 @@ impl Rig {
     }
 
     fn go_on(&mut self, until: u64) {
-        loop {
-            let event = self.events.peek().map(|Reverse((at, _))| *at);
-            let deadline = self.coordinator.next_deadline();
-            let next = event.into_iter().chain(deadline).min();
-            let Some(next) = next.filter(|next| *next <= until) else { break };
-            self.now = self.now.max(next);
-            if deadline == Some(next) {
-                let topics = self.topics();
-                self.coordinator.on_time(self.time(), &topics);
-                self.take_effects(None);
+        while let Some(next) = self.host.advance(until, &self.topics()) {
+            let Next::Event(event) = next else {
+                if matches!(next, Next::Timer) {
+                    self.take_effects(None)
+                } else {
+                    self.release()
+                }
                 continue;
-            }
-            let Some(Reverse((_, number))) = self.events.pop() else { break };
-            match self.bodies.remove(&number).expect("one body an event") {
-                Event::Step(member) if self.members[member].steps_at == self.now => {
+            };
+            match event {
+                Event::Step(member) if self.members[member].steps_at == self.host.now => {
                     self.step(member);
                 }
-                Event::Arrives { member, request, life, what } if life == self.life => {
+                Event::Arrives { member, request, life, what } if life == self.host.life => {
                     self.serve(member, request, what);
                 }
                 Event::Returns { member, request, response } => {
                     self.on_response(member, request, response);
                 }
-                Event::Durable { end, log } if log == self.log_number => {
-                    self.durable = self.durable.max(end);
-                    self.release();
-                }
                 Event::Fault => self.fault(),
-                Event::Step(_) | Event::Arrives { .. } | Event::Durable { .. } => {}
+                Event::Step(_) | Event::Arrives { .. } => {}
             }
         }
-        self.now = until;
     }
 
     fn fault(&mut self) {
-        let member = self.below(self.members.len() as u64) as usize;
-        match self.below(12) {
+        let member = self.host.below(self.members.len() as u64) as usize;
+        match self.host.below(12) {
             0 => self.crash(),
-            1 => self.rewrite(),
+            1 => self.outcome.rewrites += u64::from(self.host.compact()),
             2 | 3 => {
                 // Its process dies; it comes back, perhaps with the other protocol.
                 self.leave_a_zombie(member);
-                if self.below(3) == 0 {
+                if self.host.below(3) == 0 {
                     let m = &mut self.members[member];
                     m.protocol = match m.protocol {
                         Protocol::Classic => Protocol::Consumer,
@@ -322,7 +250,7 @@ impl Rig {
                 self.come_back_later(member);
             }
             4 | 5 => {
-                let until = self.now + self.below(15_000);
+                let until = self.host.now + self.host.below(15_000);
                 self.members[member].frozen_until = until;
             }
             6 | 7 => self.leave(member),
@@ -330,7 +258,7 @@ impl Rig {
                 self.partitions += 1;
                 self.outcome.grown += 1;
                 let topics = self.topics();
-                self.coordinator.on_topics(&topics);
+                self.host.coordinator.on_topics(&topics);
                 self.take_effects(None);
             }
             _ => self.lose_answer(member),
@@ -339,13 +267,13 @@ impl Rig {
 
     fn come_back_later(&mut self, member: usize) {
         self.members[member].is_away = true;
-        let back = self.now + self.below(20_000);
+        let back = self.host.now + self.host.below(20_000);
         self.step_later(back, member);
     }
 
     /// A new process: nothing is left of the old one but its instance id.
     fn begin_anew(&mut self, member: usize) {
-        let number = self.number();
+        let number = self.host.number();
         let m = &mut self.members[member];
         m.id = match m.protocol {
             Protocol::Consumer => format!("m{member}-{number}"),
@@ -378,60 +306,40 @@ impl Rig {
 
     /// What a member had sent arrives when another may have taken its place.
     fn leave_a_zombie(&mut self, member: usize) {
-        let late = self.below(15_000);
+        let late = self.host.below(15_000);
         let m = &self.members[member];
         if m.epoch <= 0 || m.uses.is_empty() {
             return;
         }
         let commit = commit_of(m);
-        let at = m.arrives_at.max(self.now) + 1 + late;
-        let (request, life) = (self.number(), self.life);
+        let at = m.arrives_at.max(self.host.now) + 1 + late;
+        let (request, life) = (self.host.number(), self.host.life);
         let what = Request::Commit(commit);
-        self.at(at, Event::Arrives { member, request, life, what });
+        self.host.at(at, Event::Arrives { member, request, life, what });
     }
 
     /// The coordinator starts again: what was not durable may be gone.
     fn crash(&mut self) {
         self.outcome.crashes += 1;
-        self.life += 1;
-        self.log_number += 1;
-        let kept = self.durable + self.below((self.log.len() - self.durable) as u64 + 1) as usize;
-        self.log.truncate(kept);
-        self.durable = kept;
-        self.held.clear();
-        let mut coordinator = GroupCoordinator::new(config(), self.random);
-        for record in &self.log {
-            let read = read_record(&record.key, record.value.as_deref());
-            coordinator.replay(read.expect("it wrote it itself"), None);
-        }
-        coordinator.on_loaded(self.time(), &self.topics());
-        coordinator.on_topics(&self.topics());
-        self.coordinator = coordinator;
+        self.host.crash(&self.topics());
+        let topics = self.topics();
+        self.host.coordinator.on_topics(&topics);
         self.take_effects(None);
         (0..self.members.len()).for_each(|member| self.lose_answer(member));
-    }
-
-    /// As compaction leaves it: all that is alive, and nothing else.
-    fn rewrite(&mut self) {
-        if self.durable < self.log.len() {
-            return;
-        }
-        self.outcome.rewrites += 1;
-        self.log_number += 1;
-        let ids: Vec<String> = self.coordinator.group_ids().map(str::to_owned).collect();
-        self.log = ids.iter().flat_map(|id| self.coordinator.records_of(id)).collect();
-        self.durable = self.log.len();
     }
 
     fn lose_answer(&mut self, member: usize) {
         if let Some(request) = self.members[member].waits_for {
             self.outcome.lost_answers += 1;
-            self.at(self.now + 1, Event::Returns { member, request, response: Response::Lost });
+            self.host.at(
+                self.host.now + 1,
+                Event::Returns { member, request, response: Response::Lost },
+            );
         }
     }
 
     fn send(&mut self, member: usize, what: Request) {
-        let request = self.number();
+        let request = self.host.number();
         if let Request::Fetch(partitions) = &what {
             let floor = |p: &i32| self.acknowledged.get(p).map(|floor| (*p, *floor));
             self.floors.insert(request, partitions.iter().filter_map(floor).collect());
@@ -439,17 +347,17 @@ impl Rig {
         let is_join = matches!(what, Request::Join(_) | Request::Sync(_));
         let patience = if is_join { 20_000 } else { 5_000 };
         self.members[member].waits_for = Some(request);
-        let at = (self.now + 1 + self.below(20)).max(self.members[member].arrives_at + 1);
+        let at = (self.host.now + 1 + self.host.below(20)).max(self.members[member].arrives_at + 1);
         self.members[member].arrives_at = at;
-        let life = self.life;
-        self.at(at, Event::Arrives { member, request, life, what });
+        let life = self.host.life;
+        self.host.at(at, Event::Arrives { member, request, life, what });
         let response = Response::Lost;
-        self.at(self.now + patience, Event::Returns { member, request, response });
+        self.host.at(self.host.now + patience, Event::Returns { member, request, response });
     }
 
     fn step(&mut self, number: usize) {
-        let (now, moved) = (self.now, self.below(50) as i64);
-        let commits = self.below(3) == 0;
+        let (now, moved) = (self.host.now, self.host.below(50) as i64);
+        let commits = self.host.below(3) == 0;
         let m = &mut self.members[number];
         if m.waits_for.is_some() {
             return;
@@ -482,17 +390,17 @@ impl Rig {
         } else if !is_leaving && !new.is_empty() {
             self.send(number, Request::Fetch(new));
         } else {
-            let at = now + 1 + self.below(500);
+            let at = now + 1 + self.host.below(500);
             self.step_later(at, number);
         }
     }
 
     /// The coordinator does what a request asks.
     fn serve(&mut self, member: usize, request: u64, what: Request) {
-        let (now, topics) = (self.time(), self.topics());
+        let (now, topics) = (self.host.time(), self.topics());
         let client = Client { id: "c".to_owned(), host: "/h".to_owned() };
-        let ticket = Ticket((member as u64) << 48 | request);
-        let c = &mut self.coordinator;
+        let ticket = ticket(member, request);
+        let c = &mut self.host.coordinator;
         let response = match what {
             Request::Beat(beat) => {
                 Some(Response::Beat(c.consumer_heartbeat(now, 1, &beat, &client, &topics)))
@@ -536,35 +444,19 @@ impl Rig {
 
     /// Appends what the coordinator wants written and holds its answers until that is durable.
     fn take_effects(&mut self, direct: Option<(usize, u64, Response)>) {
-        let shown = self.coordinator.describe_consumer_group(GROUP, &self.topics());
+        let shown = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let is_consumer_group = shown.error_code == 0;
         if is_consumer_group != self.was_consumer_group {
             self.was_consumer_group = is_consumer_group;
             self.outcome.upgrades += u64::from(is_consumer_group);
             self.outcome.downgrades += u64::from(!is_consumer_group);
         }
-        let effects = self.coordinator.take_effects();
-        let wrote = !effects.records.is_empty();
-        self.log.extend(effects.records);
-        let end = self.log.len();
-        for (ticket, answer) in effects.answers {
-            let (member, request) = ((ticket.0 >> 48) as usize, ticket.0 & ((1 << 48) - 1));
-            self.held.push_back((end, member, request, Response::Answer(answer)));
-        }
-        if let Some((member, request, response)) = direct {
-            self.held.push_back((end, member, request, response));
-        }
-        if wrote {
-            let at = self.now + 1 + self.below(30);
-            let log = self.log_number;
-            self.at(at, Event::Durable { end, log });
-        }
+        self.host.take_effects(Response::Answer, direct);
         self.release();
     }
 
     fn release(&mut self) {
-        while self.held.front().is_some_and(|(end, ..)| *end <= self.durable) {
-            let (_, member, request, response) = self.held.pop_front().expect("looked at above");
+        while let Some((member, request, response)) = self.host.release() {
             if let Response::Commit(offsets, _) = &response {
                 for (partition, offset) in offsets {
                     let promised = self.acknowledged.entry(*partition).or_insert(-1);
@@ -577,8 +469,8 @@ impl Rig {
                 }
                 self.outcome.commits += 1;
             }
-            let at = self.now + 1 + self.below(20);
-            self.at(at, Event::Returns { member, request, response });
+            let at = self.host.now + 1 + self.host.below(20);
+            self.host.at(at, Event::Returns { member, request, response });
         }
     }
 
@@ -588,7 +480,7 @@ impl Rig {
             return;
         }
         self.members[number].waits_for = None;
-        let (now, takes_ms) = (self.now, self.below(3_000));
+        let (now, takes_ms) = (self.host.now, self.host.below(3_000));
         let m = &mut self.members[number];
         match response {
             Response::Lost => {
@@ -648,16 +540,16 @@ impl Rig {
                 self.on_refused(number, error);
             }
         }
-        let at = now + 1 + self.below(300);
+        let at = now + 1 + self.host.below(300);
         self.step_later(at, number);
     }
 
     /// A member begins to read partitions: nobody else who is in the group may read them.
     fn begin_to_use(&mut self, number: usize, offsets: &BTreeMap<i32, i64>) {
-        let shown = self.coordinator.describe_consumer_group(GROUP, &self.topics());
+        let shown = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let mut in_group: BTreeSet<String> =
             shown.members.into_iter().map(|member| member.member_id).collect();
-        let shown = self.coordinator.describe(6, GROUP);
+        let shown = self.host.coordinator.describe(6, GROUP);
         in_group.extend(shown.members.into_iter().map(|member| member.member_id));
         for (partition, offset) in offsets {
             if !self.members[number].assigned.contains(partition) {
@@ -670,7 +562,7 @@ impl Rig {
                     "partition {partition} is read by {} and {}, at {} ms",
                     m.id,
                     self.members[number].id,
-                    self.now
+                    self.host.now
                 );
             }
             self.members[number].uses.insert(*partition, (*offset).max(0));
@@ -698,8 +590,8 @@ impl Rig {
     }
 
     fn check_settled(&self) {
-        let old = self.coordinator.describe(6, GROUP);
-        let new = self.coordinator.describe_consumer_group(GROUP, &self.topics());
+        let old = self.host.coordinator.describe(6, GROUP);
+        let new = self.host.coordinator.describe_consumer_group(GROUP, &self.topics());
         let state = if new.error_code == 0 { new.group_state } else { old.group_state };
         assert_eq!(state, "Stable", "{:#?}", self.members);
         let mut read: Vec<i32> = self.members.iter().flat_map(|m| m.uses.keys().copied()).collect();

@@ -5,13 +5,10 @@
 //! every request is answered or its connection lost; once the faults end every living member is in a
 //! stable group that covers all partitions.
 
-use coordinator::{
-    Answer, Client, ConsumerGroupConfig, CoordinatorConfig, GroupCoordinator, GroupState,
-    LogRecord, Now, ShareGroupConfig, StreamsGroupConfig, Ticket, read_record,
-};
+use crate::coordinator_host::{CoordinatorHost, Next, ticket};
+use coordinator::{Answer, Client, ConsumerGroupConfig, GroupState};
 use model::{ErrorCode, TopicId};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::BTreeMap;
 use wire::messages::{
     HeartbeatRequest, JoinGroupProtocol, JoinGroupRequest, LeaveGroupRequest, LeavingMember,
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic, OffsetFetchTopic,
@@ -26,7 +23,6 @@ const HEARTBEAT_MS: u64 = 1_500;
 /// Chaos for so long, then quiet for so long.
 const CHAOS_MS: u64 = 90_000;
 const QUIET_MS: u64 = 60_000;
-const UNIX_MS: i64 = 1_700_000_000_000;
 
 /// What a run did, for the sum over seeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -123,29 +119,13 @@ enum Event {
     Arrives { member: usize, request: u64, life: u64, what: Request },
     /// A response reaches its member.
     Returns { member: usize, request: u64, response: Response },
-    /// The log is durable up to here.
-    Durable { end: usize, log: u64 },
     /// Something bad.
     Fault,
 }
 
 struct Rig {
-    random: u64,
-    now: u64,
-    events: BinaryHeap<Reverse<(u64, u64)>>,
-    bodies: BTreeMap<u64, Event>,
-    next_event: u64,
-    coordinator: GroupCoordinator,
-    log: Vec<LogRecord>,
-    durable: usize,
-    /// Counts crashes.
-    life: u64,
-    /// Counts crashes and rewritings: positions of one log mean nothing in another.
-    log_number: u64,
-    /// Responses that wait for the log: position, member, request.
-    held: VecDeque<(usize, usize, u64, Response)>,
+    host: CoordinatorHost<Event, Response>,
     members: Vec<Member>,
-    next_request: u64,
     groups: usize,
     /// Who owns a partition in a generation.
     owners: BTreeMap<(usize, i32, i32, u64), String>,
@@ -154,21 +134,6 @@ struct Rig {
     /// What each fetch under way must not be below.
     floors: BTreeMap<u64, BTreeMap<i32, i64>>,
     outcome: Outcome,
-}
-
-fn config() -> CoordinatorConfig {
-    CoordinatorConfig {
-        session_timeout_ms_min: 1,
-        session_timeout_ms_max: 1_800_000,
-        initial_rebalance_delay_ms: 500,
-        groups_max: 1000,
-        group_size_max: 100,
-        offset_metadata_bytes_max: 4096,
-        offsets_retention_ms: 7 * 86_400_000,
-        share: ShareGroupConfig::default(),
-        streams: StreamsGroupConfig::default(),
-        consumer: ConsumerGroupConfig::default(),
-    }
 }
 
 fn topics() -> BTreeMap<String, (TopicId, i32)> {
@@ -187,10 +152,10 @@ fn group_name(group: usize) -> String {
 pub fn run(seed: u64) -> Outcome {
     let mut rig = Rig::new(seed);
     let mut faults = 0;
-    while rig.now < CHAOS_MS {
+    while rig.host.now < CHAOS_MS {
         faults += 1;
-        rig.at(rig.now, Event::Fault);
-        let until = rig.now + 200 + rig.below(6_000);
+        rig.host.at(rig.host.now, Event::Fault);
+        let until = rig.host.now + 200 + rig.host.below(6_000);
         rig.go_on(until.min(CHAOS_MS), true);
     }
     assert!(faults > 0);
@@ -205,20 +170,10 @@ pub fn run(seed: u64) -> Outcome {
 impl Rig {
     fn new(seed: u64) -> Self {
         let groups = 1 + (seed % 3) as usize;
+        let config = ConsumerGroupConfig::default();
         let mut rig = Self {
-            random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d,
-            now: 0,
-            events: BinaryHeap::new(),
-            bodies: BTreeMap::new(),
-            next_event: 0,
-            coordinator: GroupCoordinator::new(config(), seed),
-            log: Vec::new(),
-            durable: 0,
-            life: 0,
-            log_number: 0,
-            held: VecDeque::new(),
+            host: CoordinatorHost::new(seed, 0x5851_f42d_4c95_7f2d, config),
             members: Vec::new(),
-            next_request: 0,
             groups,
             owners: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -226,8 +181,8 @@ impl Rig {
             outcome: Outcome::default(),
         };
         for group in 0..groups {
-            for number in 0..1 + rig.below(5) {
-                let is_static = rig.below(3) == 0;
+            for number in 0..1 + rig.host.below(5) {
+                let is_static = rig.host.below(3) == 0;
                 rig.members.push(Member {
                     group,
                     instance: is_static.then(|| format!("instance-{group}-{number}")),
@@ -242,55 +197,33 @@ impl Rig {
                     arrives_at: 0,
                     steps_at: 0,
                 });
-                let at = rig.below(3_000);
+                let at = rig.host.below(3_000);
                 rig.step_later(at, rig.members.len() - 1);
             }
         }
         rig
     }
 
-    fn below(&mut self, limit: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ mixed >> 31) % limit.max(1)
-    }
-
-    fn at(&mut self, at: u64, event: Event) {
-        let number = self.next_event;
-        self.next_event += 1;
-        self.events.push(Reverse((at, number)));
-        self.bodies.insert(number, event);
-    }
-
     /// The member's next step; an earlier appointment is off.
     fn step_later(&mut self, at: u64, member: usize) {
         self.members[member].steps_at = at;
-        self.at(at, Event::Step(member));
-    }
-
-    fn time(&self) -> Now {
-        Now { ms: self.now, unix_ms: UNIX_MS + self.now as i64 }
+        self.host.at(at, Event::Step(member));
     }
 
     /// Lets time pass, event by event.
     fn go_on(&mut self, until: u64, chaos: bool) {
-        loop {
-            let event = self.events.peek().map(|Reverse((at, _))| *at);
-            let deadline = self.coordinator.next_deadline();
-            let next = event.into_iter().chain(deadline).min();
-            let Some(next) = next.filter(|next| *next <= until) else { break };
-            self.now = self.now.max(next);
-            if deadline == Some(next) {
-                self.coordinator.on_time(self.time(), &topics());
-                self.take_effects(None);
+        while let Some(next) = self.host.advance(until, &topics()) {
+            let Next::Event(event) = next else {
+                if matches!(next, Next::Timer) {
+                    self.take_effects(None)
+                } else {
+                    self.release()
+                }
                 continue;
-            }
-            let Some(Reverse((_, number))) = self.events.pop() else { break };
-            match self.bodies.remove(&number).expect("one body an event") {
+            };
+            match event {
                 Event::Step(member) => {
-                    if self.members[member].steps_at == self.now {
+                    if self.members[member].steps_at == self.host.now {
                         self.step(member, chaos);
                     }
                 }
@@ -298,32 +231,23 @@ impl Rig {
                     self.on_response(member, request, Response::ConnectionLost);
                 }
                 Event::Arrives { member, request, life, what } => {
-                    if life == self.life {
+                    if life == self.host.life {
                         self.serve(member, request, what);
                     }
                 }
                 Event::Returns { member, request, response } => {
                     self.on_response(member, request, response);
                 }
-                Event::Durable { end, log } => {
-                    if log == self.log_number {
-                        self.durable = self.durable.max(end);
-                        self.release();
-                    }
-                }
                 Event::Fault => self.fault(),
             }
         }
-        self.now = until;
     }
 
     fn fault(&mut self) {
-        let member = self.below(self.members.len() as u64) as usize;
-        match self.below(10) {
+        let member = self.host.below(self.members.len() as u64) as usize;
+        match self.host.below(10) {
             0 => self.crash(),
-            1 => {
-                self.rewrite();
-            }
+            1 => self.outcome.rewrites += u64::from(self.host.compact()),
             2 | 3 => {
                 // Gone without a word; perhaps it comes back later, as another.
                 self.leave_a_zombie(member);
@@ -333,11 +257,11 @@ impl Rig {
                 m.member_id.clear();
                 m.assigned.clear();
                 self.outcome.vanished += 1;
-                let back = self.now + self.below(20_000);
+                let back = self.host.now + self.host.below(20_000);
                 self.step_later(back, member);
             }
             4 | 5 => {
-                let until = self.now + self.below(15_000);
+                let until = self.host.now + self.host.below(15_000);
                 self.members[member].frozen_until = until;
             }
             6 => {
@@ -359,15 +283,15 @@ impl Rig {
                     m.assigned.clear();
                     self.send(member, Request::Leave(request), 5_000);
                     self.members[member].waits_for = None;
-                    let back = self.now + self.below(20_000);
+                    let back = self.host.now + self.host.below(20_000);
                     self.step_later(back, member);
                 }
             }
             7 => {
                 // A tool that is no member sets offsets.
                 let partition = OffsetCommitPartition {
-                    partition_index: self.below(PARTITIONS as u64) as i32,
-                    committed_offset: self.below(1000) as i64,
+                    partition_index: self.host.below(PARTITIONS as u64) as i32,
+                    committed_offset: self.host.below(1000) as i64,
                     ..Default::default()
                 };
                 let request = OffsetCommitRequest {
@@ -379,10 +303,10 @@ impl Rig {
                     }],
                     ..Default::default()
                 };
-                let (number, life) = (self.next_request, self.life);
-                self.next_request += 1;
+                let (number, life) = (self.host.number(), self.host.life);
                 let what = Request::Commit(request);
-                self.at(self.now + 1, Event::Arrives { member, request: number, life, what });
+                self.host
+                    .at(self.host.now + 1, Event::Arrives { member, request: number, life, what });
             }
             _ => self.lose_connection(member),
         }
@@ -396,11 +320,10 @@ impl Rig {
         }
         let commit = self.commit_of(member);
         for _ in 0..3 {
-            let at = self.now + 1 + self.below(15_000);
-            let (request, life) = (self.next_request, self.life);
-            self.next_request += 1;
+            let at = self.host.now + 1 + self.host.below(15_000);
+            let (request, life) = (self.host.number(), self.host.life);
             let what = Request::Commit(commit.clone());
-            self.at(at, Event::Arrives { member, request, life, what });
+            self.host.at(at, Event::Arrives { member, request, life, what });
         }
     }
 
@@ -429,66 +352,40 @@ impl Rig {
     /// The coordinator starts again: what was not durable may be gone.
     fn crash(&mut self) {
         self.outcome.crashes += 1;
-        self.life += 1;
-        self.log_number += 1;
-        let kept = self.durable + self.below((self.log.len() - self.durable) as u64 + 1) as usize;
-        self.log.truncate(kept);
-        self.durable = kept;
-        self.held.clear();
-        let mut coordinator = GroupCoordinator::new(config(), self.random);
-        for record in &self.log {
-            let read = read_record(&record.key, record.value.as_deref());
-            coordinator.replay(read.expect("it wrote it itself"), None);
-        }
-        coordinator.on_loaded(self.time(), &topics());
-        self.coordinator = coordinator;
+        self.host.crash(&topics());
         for member in 0..self.members.len() {
             self.lose_connection(member);
         }
-    }
-
-    /// As the broker does: all that is alive is written at the end, what was before goes.
-    fn rewrite(&mut self) {
-        if self.durable < self.log.len() {
-            return;
-        }
-        self.outcome.rewrites += 1;
-        self.log_number += 1;
-        let ids: Vec<String> = self.coordinator.group_ids().map(str::to_owned).collect();
-        self.log = ids.iter().flat_map(|id| self.coordinator.records_of(id)).collect();
-        self.durable = self.log.len();
-        assert!(self.held.is_empty(), "everything was durable");
     }
 
     fn lose_connection(&mut self, member: usize) {
         if let Some(request) = self.members[member].waits_for {
             self.outcome.lost_connections += 1;
             let response = Response::ConnectionLost;
-            self.at(self.now + 1, Event::Returns { member, request, response });
+            self.host.at(self.host.now + 1, Event::Returns { member, request, response });
         }
     }
 
     fn send(&mut self, member: usize, what: Request, patience_ms: u64) {
-        let request = self.next_request;
-        self.next_request += 1;
+        let request = self.host.number();
         if let Request::Fetch(partitions) = &what {
             let group = self.members[member].group;
             let floor = |p: &i32| self.acknowledged.get(&(group, *p)).map(|floor| (*p, *floor));
             self.floors.insert(request, partitions.iter().filter_map(floor).collect());
         }
         self.members[member].waits_for = Some(request);
-        let at = (self.now + 1 + self.below(20)).max(self.members[member].arrives_at + 1);
+        let at = (self.host.now + 1 + self.host.below(20)).max(self.members[member].arrives_at + 1);
         self.members[member].arrives_at = at;
-        let life = self.life;
-        self.at(at, Event::Arrives { member, request, life, what });
-        self.at(self.now + patience_ms, Event::GivesUp { member, request });
+        let life = self.host.life;
+        self.host.at(at, Event::Arrives { member, request, life, what });
+        self.host.at(self.host.now + patience_ms, Event::GivesUp { member, request });
     }
 
     /// A member does what is due.
     fn step(&mut self, number: usize, chaos: bool) {
-        let now = self.now;
-        let commits = self.below(3) == 0;
-        let moved = self.below(50) as i64;
+        let now = self.host.now;
+        let commits = self.host.below(3) == 0;
+        let moved = self.host.below(50) as i64;
         let m = &mut self.members[number];
         if m.waits_for.is_some() {
             return;
@@ -532,7 +429,7 @@ impl Rig {
                     self.send(number, Request::Beat(request), 5_000);
                 } else {
                     let pause = if chaos { 700 } else { 300 };
-                    let at = now + 1 + self.below(pause);
+                    let at = now + 1 + self.host.below(pause);
                     self.step_later(at, number);
                 }
             }
@@ -543,23 +440,32 @@ impl Rig {
 
     /// The coordinator takes a request.
     fn serve(&mut self, member: usize, request: u64, what: Request) {
-        let now = self.time();
+        let now = self.host.time();
         let group = group_name(self.members[member].group);
         let response = match what {
             Request::Join(join) => {
                 let client = Client { id: "c".to_owned(), host: "/h".to_owned() };
-                self.coordinator.join(now, 9, &join, &client, &topics(), ticket(member, request));
+                self.host.coordinator.join(
+                    now,
+                    9,
+                    &join,
+                    &client,
+                    &topics(),
+                    ticket(member, request),
+                );
                 None
             }
             Request::Sync(sync) => {
-                self.coordinator.sync(now, &sync, &topics(), ticket(member, request));
+                self.host.coordinator.sync(now, &sync, &topics(), ticket(member, request));
                 None
             }
-            Request::Beat(beat) => Some(Response::Beat(self.coordinator.heartbeat(now, &beat))),
+            Request::Beat(beat) => {
+                Some(Response::Beat(self.host.coordinator.heartbeat(now, &beat)))
+            }
             Request::Commit(commit) => {
-                let shown = self.coordinator.describe(5, &group).group_state;
+                let shown = self.host.coordinator.describe(5, &group).group_state;
                 let is_empty = ["Empty", "Dead"].contains(&shown.as_str());
-                let response = self.coordinator.commit(now, 9, &commit, &topics());
+                let response = self.host.coordinator.commit(now, 9, &commit, &topics());
                 let error = ErrorCode::from_code(response.topics[0].partitions[0].error_code);
                 self.outcome.replaced += u64::from(error == ErrorCode::FencedInstanceId);
                 let asked = &commit.topics[0].partitions;
@@ -578,7 +484,7 @@ impl Rig {
                     topic_id: TopicId::ZERO,
                     partition_indexes: partitions,
                 }];
-                let found = self.coordinator.fetch(&group, Some(&topics), false);
+                let found = self.host.coordinator.fetch(&group, Some(&topics), false);
                 let offsets = found[0].partitions.iter();
                 Some(Response::Fetch(
                     offsets
@@ -587,7 +493,7 @@ impl Rig {
                 ))
             }
             Request::Leave(leave) => {
-                let _ = self.coordinator.leave(now, 4, &leave, &topics());
+                let _ = self.host.coordinator.leave(now, 4, &leave, &topics());
                 Some(Response::Left)
             }
         };
@@ -596,28 +502,12 @@ impl Rig {
 
     /// Appends what the coordinator wants written and holds its answers until that is durable.
     fn take_effects(&mut self, direct: Option<(usize, u64, Response)>) {
-        let effects = self.coordinator.take_effects();
-        let wrote = !effects.records.is_empty();
-        self.log.extend(effects.records);
-        let end = self.log.len();
-        for (ticket, answer) in effects.answers {
-            let (member, request) = ((ticket.0 >> 48) as usize, ticket.0 & ((1 << 48) - 1));
-            self.held.push_back((end, member, request, Response::Answer(answer)));
-        }
-        if let Some((member, request, response)) = direct {
-            self.held.push_back((end, member, request, response));
-        }
-        if wrote {
-            let at = self.now + 1 + self.below(30);
-            let log = self.log_number;
-            self.at(at, Event::Durable { end, log });
-        }
+        self.host.take_effects(Response::Answer, direct);
         self.release();
     }
 
     fn release(&mut self) {
-        while self.held.front().is_some_and(|(end, ..)| *end <= self.durable) {
-            let (_, member, request, response) = self.held.pop_front().expect("looked at above");
+        while let Some((member, request, response)) = self.host.release() {
             if let Response::Commit(offsets, ErrorCode::None) = &response {
                 // From here on it is promised, whether or not its member hears of it.
                 let group = self.members[member].group;
@@ -638,8 +528,8 @@ impl Rig {
                 self.acknowledged.extend(moved);
                 self.outcome.moved += 1;
             }
-            let at = self.now + 1 + self.below(20);
-            self.at(at, Event::Returns { member, request, response });
+            let at = self.host.now + 1 + self.host.below(20);
+            self.host.at(at, Event::Returns { member, request, response });
         }
     }
 
@@ -649,7 +539,7 @@ impl Rig {
             return;
         }
         self.members[number].waits_for = None;
-        let mut at = self.now + 1;
+        let mut at = self.host.now + 1;
         match response {
             Response::ConnectionLost => {
                 // Nobody knows whether it was done. Who owns goes on; who joins starts over.
@@ -694,7 +584,7 @@ impl Rig {
                 m.phase = Phase::Owner;
             }
             Response::Commit(_, error) | Response::Beat(error) => match error {
-                ErrorCode::None => at += self.below(400),
+                ErrorCode::None => at += self.host.below(400),
                 error => self.on_refused(number, error),
             },
             Response::Left | Response::Moved(_) => {}
@@ -753,7 +643,7 @@ impl Rig {
 
     fn on_assigned(&mut self, number: usize, assignment: &[u8]) {
         self.outcome.assignments += 1;
-        let life = self.life;
+        let life = self.host.life;
         let m = &mut self.members[number];
         m.assigned = assignment.iter().map(|p| i32::from(*p)).collect();
         for partition in &m.assigned {
@@ -767,11 +657,11 @@ impl Rig {
                 m.group, m.generation
             );
         }
-        m.beats_at = self.now + HEARTBEAT_MS;
+        m.beats_at = self.host.now + HEARTBEAT_MS;
         if m.assigned.is_empty() {
             m.positions.clear();
             m.phase = Phase::Owner;
-            let at = self.now + 1;
+            let at = self.host.now + 1;
             self.step_later(at, number);
             return;
         }
@@ -782,7 +672,7 @@ impl Rig {
 
     fn check_settled(&self) {
         for group in 0..self.groups {
-            let shown = self.coordinator.describe(6, &group_name(group));
+            let shown = self.host.coordinator.describe(6, &group_name(group));
             let living: Vec<_> = self.members.iter().filter(|m| m.group == group).collect();
             assert!(living.iter().all(|m| m.phase == Phase::Owner), "group {group}: all take part");
             assert_eq!(shown.group_state, GroupState::Stable.name(), "group {group}");
@@ -794,8 +684,4 @@ impl Rig {
             assert!(generations.windows(2).all(|pair| pair[0] == pair[1]), "{generations:?}");
         }
     }
-}
-
-fn ticket(member: usize, request: u64) -> Ticket {
-    Ticket((member as u64) << 48 | request)
 }

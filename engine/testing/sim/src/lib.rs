@@ -5,6 +5,7 @@
 
 pub mod compaction_rig;
 pub mod consumer_rig;
+mod coordinator_host;
 pub mod group_rig;
 pub mod history;
 pub mod node_rig;
