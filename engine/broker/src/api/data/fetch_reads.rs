@@ -79,45 +79,70 @@ pub(super) fn read_cached(
 ) -> bool {
     let (before, reading) = (share.mark(), reading.within_memory(shard));
     for (index, asked) in fetch.partitions().enumerate() {
-        let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
         let first_piece = share.pieces.len();
-        let Some(hosted) = hosted else {
-            share.push(index as u32, FetchResult::refused(shard.why_absent(id)), first_piece);
-            continue;
-        };
-        let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
-        if hosted.is_remote(Offset(asked.fetch_offset)) {
-            // The second round gives a consumer that is this far behind its full allowance.
-            if reading.is_provisional {
+        match start_read(shard, image, (fetch, &asked, index), reading, share) {
+            Started::Finished => {}
+            Started::Cached(read, bytes)
+                if bytes == 0
+                    || !reading.is_provisional
+                    || share.bytes + bytes < reading.bytes_max =>
+            {
+                read.finish(share, fetch, reading, first_piece);
+            }
+            Started::Cached(..) | Started::Deferred | Started::NeedsDisk(_) => {
                 share.roll_back(before);
                 return false;
             }
-            read_remote(shard, &hosted, (fetch, &asked, index), (result, below), reading, share);
-            continue;
         }
-        if result.may_have_records()
-            && let Some(bytes_max) = budget(&asked, reading, share)
-        {
-            let offset = Offset(asked.fetch_offset);
-            match hosted.log.read_cached(offset, bytes_max, below, &mut share.pieces) {
-                Read::Bytes(0) => {}
-                Read::Bytes(bytes)
-                    if !reading.is_provisional || share.bytes + bytes < reading.bytes_max => {}
-                Read::Bytes(_) | Read::Miss => {
-                    share.roll_back(before);
-                    return false;
-                }
-            }
-            share.keep_within(first_piece, bytes_max);
-            if fetch.replica_id >= 0 {
-                share.keep_whole(first_piece, bytes_max);
-                share.shorten_gap(first_piece, offset);
-            }
-        }
-        finish(share, &hosted, fetch, reading, index as u32, result, (first_piece, None));
     }
     share.hold(&shard.node.fetch_memory, share.bytes);
     true
+}
+
+/// The state of one partition's read after the steps that need no disk.
+enum Started {
+    /// The partition belongs to another shard, or its result has been added.
+    Finished,
+    /// This number of bytes came from memory. They are the last pieces of the shard's part.
+    Cached(PartitionRead, usize),
+    /// The records are only on disk.
+    NeedsDisk(PartitionRead),
+    /// The records are in the bucket. The second round gives such a consumer its full allowance.
+    Deferred,
+}
+
+/// Validates the fetch of one partition, and reads its records if they are in memory.
+#[inline(always)]
+fn start_read(
+    shard: &Shard,
+    image: &RoutedImage,
+    (fetch, asked, index): (&FetchRequest<'_>, &FetchPartition<'_>, usize),
+    reading: Reading,
+    share: &mut ShardPart,
+) -> Started {
+    let Some((id, hosted)) = owned(shard, image, fetch, asked) else { return Started::Finished };
+    let Some(hosted) = hosted else {
+        share.push(index as u32, FetchResult::refused(shard.why_absent(id)), share.pieces.len());
+        return Started::Finished;
+    };
+    let (result, below) = begin(shard, &hosted, asked, fetch, reading, share);
+    let offset = Offset(asked.fetch_offset);
+    if hosted.is_remote(offset) {
+        if reading.is_provisional {
+            return Started::Deferred;
+        }
+        read_remote(shard, &hosted, (fetch, asked, index), (result, below), reading, share);
+        return Started::Finished;
+    }
+    let budget = budget(asked, reading, share).filter(|_| result.may_have_records());
+    let cached = budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
+    let (index, bytes_max) = (index as u32, budget.unwrap_or(0));
+    let (pieces, found) = (Vec::new(), FetchRead::default());
+    let read = PartitionRead { index, hosted, result, offset, below, bytes_max, pieces, found };
+    match cached.unwrap_or(Read::Bytes(0)) {
+        Read::Bytes(bytes) => Started::Cached(read, bytes),
+        Read::Miss => Started::NeedsDisk(read),
+    }
 }
 
 /// Adds a partition whose records are in the bucket, as far as they are cached.
@@ -152,7 +177,7 @@ fn read_remote(
     }
 }
 
-/// One partition's part of `read_with_disk`.
+/// The read of one local partition.
 struct PartitionRead {
     index: u32,
     hosted: Hosted,
@@ -162,16 +187,15 @@ struct PartitionRead {
     bytes_max: usize,
     /// The records, if they came from disk.
     pieces: Vec<SharedBytes>,
-    /// TLS needs the records in memory.
-    is_encrypted: bool,
     found: FetchRead,
 }
 
 impl PartitionRead {
-    async fn read_disk(&mut self) {
+    /// TLS needs the records in memory, so an encrypted connection gets no file ranges.
+    async fn read_disk(&mut self, is_encrypted: bool) {
         let Self { offset, below, bytes_max, .. } = *self;
         let (log, out) = (&self.hosted.log, &mut self.pieces);
-        let read = match self.is_encrypted {
+        let read = match is_encrypted {
             true => log.read_shared(offset, bytes_max, below, out).await.map(drop),
             false => {
                 let found = log.read_zero_copy(offset, bytes_max, below, out).await;
@@ -229,6 +253,7 @@ pub(super) async fn read_with_disk(
     let is_encrypted = shard.node.listeners[usize::from(request.listener)].protocol.has_tls();
     // The memory is reserved first, because other fetches read while this one waits for the disk.
     let (memory, reading) = (&shard.node.fetch_memory, reading.within_memory(shard));
+    let reading = Reading { is_provisional: false, ..reading };
     share.hold(memory, reading.bytes_max.min(demand(shard, image, fetch)));
     // A few records keep all that was read to find them.
     let mut may_hold = 2 * reading.bytes_max + HELD_BEYOND_BYTES;
@@ -240,54 +265,30 @@ pub(super) async fn read_with_disk(
         // limits. Later ones are queued while all of them would fit.
         let fits = share.bytes + reserved + wanted <= reading.bytes_max;
         if !queued.is_empty() && (share.bytes == 0 || !fits || queued.len() == READS_AT_A_TIME) {
-            read_queued(&mut queued, fetch, reading, share, &mut may_hold).await;
+            read_queued(&mut queued, (fetch, is_encrypted), reading, share, &mut may_hold).await;
         }
-        let Some((id, hosted)) = owned(shard, image, fetch, &asked) else { continue };
-        let (index, first_piece) = (index as u32, share.pieces.len());
-        let Some(hosted) = hosted else {
-            share.push(index, FetchResult::refused(shard.why_absent(id)), first_piece);
-            continue;
-        };
-        let (result, below) = begin(shard, &hosted, &asked, fetch, reading, share);
-        let offset = Offset(asked.fetch_offset);
-        if hosted.is_remote(offset) {
-            let place = (fetch, &asked, index as usize);
-            read_remote(shard, &hosted, place, (result, below), reading, share);
-            continue;
-        }
-        let budget = budget(&asked, reading, share).filter(|_| result.may_have_records());
-        let cached =
-            budget.map(|max| hosted.log.read_cached(offset, max, below, &mut share.pieces));
-        let (bytes_max, pieces, found) = (budget.unwrap_or(0), Vec::new(), FetchRead::default());
-        let read = PartitionRead {
-            index,
-            hosted,
-            result,
-            offset,
-            below,
-            bytes_max,
-            pieces,
-            is_encrypted,
-            found,
-        };
-        match cached == Some(Read::Miss) && may_hold > 0 {
-            true => queued.push(read),
-            false => read.finish(share, fetch, reading, first_piece),
+        let first_piece = share.pieces.len();
+        match start_read(shard, image, (fetch, &asked, index), reading, share) {
+            Started::Finished | Started::Deferred => {}
+            Started::NeedsDisk(read) if may_hold > 0 => queued.push(read),
+            Started::NeedsDisk(read) | Started::Cached(read, _) => {
+                read.finish(share, fetch, reading, first_piece);
+            }
         }
     }
-    read_queued(&mut queued, fetch, reading, share, &mut may_hold).await;
+    read_queued(&mut queued, (fetch, is_encrypted), reading, share, &mut may_hold).await;
     share.hold(memory, share.bytes);
 }
 
 /// Reads the queued partitions in parallel, and takes the memory of their records off `may_hold`.
 async fn read_queued(
     queued: &mut Vec<PartitionRead>,
-    fetch: &FetchRequest<'_>,
+    (fetch, is_encrypted): (&FetchRequest<'_>, bool),
     reading: Reading,
     share: &mut ShardPart,
     may_hold: &mut usize,
 ) {
-    runtime::all(queued.iter_mut().map(PartitionRead::read_disk).collect()).await;
+    runtime::all(queued.iter_mut().map(|read| read.read_disk(is_encrypted)).collect()).await;
     for mut read in queued.drain(..) {
         let (first_piece, held) =
             (share.pieces.len(), read.pieces.iter().map(SharedBytes::held_bytes));
