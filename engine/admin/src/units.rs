@@ -1,6 +1,6 @@
 //! Parses durations, sizes and points in time as an operator types them.
 
-use model::calendar::days_of;
+use model::calendar::parse_iso8601;
 use runtime::clock;
 use std::time::Duration;
 
@@ -109,36 +109,11 @@ pub(super) fn setting_value(name: &str, value: &str) -> Result<String, String> {
 /// zone), a date, or a duration that counts back from now.
 pub(super) fn time(text: &str) -> Result<i64, String> {
     let ago = || sum_of_terms(text, &DURATION_UNITS).map(|ms| (clock::unix_ms() - ms).max(0));
-    text.parse().ok().or_else(|| calendar_time(text)).or_else(ago).ok_or_else(|| {
+    text.parse().ok().or_else(|| parse_iso8601(text)).or_else(ago).ok_or_else(|| {
         "expected 2026-01-31T12:00:00Z, 2026-01-31, milliseconds since 1970, or a duration before \
          now such as 15m"
             .to_owned()
     })
-}
-
-fn calendar_time(text: &str) -> Option<i64> {
-    let numbers = |text: &str, by: char| -> Option<Vec<i64>> {
-        text.split(by).map(|part| part.parse::<u32>().ok().map(i64::from)).collect()
-    };
-    let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, "00:00"));
-    let (clock, zone) = clock.split_at(clock.find(['Z', '+', '-']).unwrap_or(clock.len()));
-    let zone_minutes = match (zone, zone.get(1..).and_then(|zone| numbers(zone, ':')).as_deref()) {
-        ("" | "Z", _) => 0,
-        (_, Some(&[hours @ 0..24, minutes @ 0..60])) if !zone.starts_with('Z') => {
-            (hours * 60 + minutes) * if zone.starts_with('-') { -1 } else { 1 }
-        }
-        _ => return None,
-    };
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    fraction.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
-    let ms: i64 = format!("{fraction:0<3}")[..3].parse().ok()?;
-    let [year, month, day] = numbers(date, '-')?[..] else { return None };
-    let (minutes, second) = match numbers(clock, ':')?[..] {
-        [hour @ 0..24, minute @ 0..60] => (hour * 60 + minute, 0),
-        [hour @ 0..24, minute @ 0..60, second @ 0..61] => (hour * 60 + minute, second),
-        _ => return None,
-    };
-    Some((days_of(year, month, day)? * 1440 + minutes - zone_minutes) * 60_000 + second * 1000 + ms)
 }
 
 /// A size for people, in decimal units.

@@ -1,31 +1,31 @@
-//! Dates for people.
+//! Converts between text and milliseconds since the Unix epoch, for both programs.
 
-/// Year, month and day of a day counted from 1970-01-01 (Howard Hinnant, "chrono-compatible low-level
-/// date algorithms").
+use jiff::Timestamp;
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+
+/// Formats a time in UTC with a `strftime` pattern. A time beyond the year 9999 stays a number.
 #[must_use]
-pub fn date_of(days: i64) -> (i64, i64, i64) {
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let (day, month) = (doy - (153 * mp + 2) / 5 + 1, if mp < 10 { mp + 3 } else { mp - 9 });
-    (yoe + era * 400 + i64::from(month <= 2), month, day)
+pub fn format_utc(unix_ms: i64, pattern: &str) -> String {
+    let time = Timestamp::from_millisecond(unix_ms);
+    time.map_or_else(|_| unix_ms.to_string(), |time| time.strftime(pattern).to_string())
 }
 
-/// The day counted from 1970-01-01 of a date; `None` if there is no such date.
+/// Formats a time as `2026-01-31T12:00:00.000Z`.
 #[must_use]
-pub fn days_of(year: i64, month: i64, day: i64) -> Option<i64> {
-    if !(0..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    let y = year - i64::from(month <= 2);
-    let (era, yoe) = (y.div_euclid(400), y.rem_euclid(400));
-    let mp = if month > 2 { month - 3 } else { month + 9 };
-    let doy = (153 * mp + 2) / 5 + day - 1;
-    let days = era * 146_097 + yoe * 365 + yoe / 4 - yoe / 100 + doy - 719_468;
-    (date_of(days) == (year, month, day)).then_some(days)
+pub fn format_rfc3339(unix_ms: i64) -> String {
+    format_utc(unix_ms, "%Y-%m-%dT%H:%M:%S%.3fZ")
+}
+
+/// Parses an ISO 8601 date with an optional time and offset. The defaults are midnight and UTC.
+#[must_use]
+pub fn parse_iso8601(text: &str) -> Option<i64> {
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = pieces.to_numeric_offset();
+    // A zone name alone would need the time zone database.
+    (offset.is_some() || pieces.time_zone_annotation().is_none()).then_some(())?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    Some(offset.unwrap_or(Offset::UTC).to_timestamp(local).ok()?.as_millisecond())
 }
 
 #[cfg(test)]
@@ -33,15 +33,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_around_leap_days() {
-        assert_eq!(date_of(0), (1970, 1, 1));
-        assert_eq!(date_of(19_782), (2024, 2, 29));
-        assert_eq!(date_of(20_778), (2026, 11, 21));
-        for days in (0..40_000).step_by(7) {
-            let (year, month, day) = date_of(days);
-            assert_eq!(days_of(year, month, day), Some(days));
+    fn formatted_time_parses_to_the_same_millisecond() {
+        assert_eq!(format_rfc3339(1_709_164_800_050), "2024-02-29T00:00:00.050Z");
+        for unix_ms in (0..4_000_000_000_000).step_by(7_777_777_777) {
+            assert_eq!(parse_iso8601(&format_rfc3339(unix_ms)), Some(unix_ms));
         }
-        assert_eq!(days_of(2023, 2, 29), None);
-        assert_eq!(days_of(2023, 13, 1), None);
+        assert_eq!(parse_iso8601("2023-11-14T23:43:20+01:30"), Some(1_700_000_000_000));
+        assert_eq!(format_rfc3339(i64::MAX), i64::MAX.to_string());
+    }
+
+    #[test]
+    fn impossible_date_or_bare_zone_name_is_rejected() {
+        for text in ["2023-02-29", "2023-13-01", "2023-01-01T00:00[Europe/Paris]"] {
+            assert_eq!(parse_iso8601(text), None, "{text}");
+        }
     }
 }

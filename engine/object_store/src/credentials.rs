@@ -11,7 +11,7 @@ use crate::store::Store;
 use crate::xml::Document;
 use http::client::{Client, Request};
 use http::proxy::Proxies;
-use model::calendar::days_of;
+use model::calendar::parse_iso8601;
 use runtime::buffer::SharedBytes;
 use runtime::clock::{self, Nanos};
 use runtime::notify::Notify;
@@ -256,22 +256,5 @@ fn from_fields<'a>(
     let owned = |name: &str| Some(field(name)?.trim().to_owned());
     let (id, secret) = (owned("AccessKeyId")?, owned("SecretAccessKey")?);
     let key = AccessKey { id, secret, session_token: owned(token) };
-    Some((key, unix_ms_of(field("Expiration")?.trim())?))
-}
-
-/// Parses an RFC 3339 time such as `2026-05-01T12:00:00Z`, and drops fractions of a second.
-pub(crate) fn unix_ms_of(text: &str) -> Option<i64> {
-    let number =
-        |text: &str, at: usize, digits: usize| text.get(at..at + digits)?.parse::<i64>().ok();
-    let days = days_of(number(text, 0, 4)?, number(text, 5, 2)?, number(text, 8, 2)?)?;
-    let minutes = |text: &str, at| Some(number(text, at, 2)? * 60 + number(text, at + 3, 2)?);
-    let zone =
-        text.get(19..)?.trim_start_matches(|letter: char| letter == '.' || letter.is_ascii_digit());
-    let offset = match zone.chars().next()? {
-        'Z' => 0,
-        '+' => minutes(zone, 1)?,
-        '-' => -minutes(zone, 1)?,
-        _ => return None,
-    };
-    Some(((days * 1440 + minutes(text, 11)? - offset) * 60 + number(text, 17, 2)?) * 1000)
+    Some((key, parse_iso8601(field("Expiration")?.trim())?))
 }

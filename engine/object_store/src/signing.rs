@@ -1,7 +1,7 @@
 //! AWS Signature Version 4 for S3, in the `Authorization` header.
 
 use aws_lc_rs::{digest, hmac};
-use model::calendar::date_of;
+use model::calendar::format_utc;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::fmt::Write as _;
 
@@ -69,10 +69,7 @@ pub(crate) fn authorization(request: &Unsigned<'_>, key: &AccessKey, region: &st
 
 /// Formats a time for `DATE_HEADER`.
 pub(crate) fn timestamp(unix_ms: i64) -> String {
-    let seconds = unix_ms.div_euclid(1000);
-    let ((year, month, day), time) =
-        (date_of(seconds.div_euclid(86_400)), seconds.rem_euclid(86_400));
-    format!("{year:04}{month:02}{day:02}T{:02}{:02}{:02}Z", time / 3600, time / 60 % 60, time % 60)
+    format_utc(unix_ms, "%Y%m%dT%H%M%SZ")
 }
 
 /// Encodes parameters as a canonical query, which is also a valid form body.

@@ -66,8 +66,5 @@ pub(crate) fn verdict(good: bool, text: &str) -> String {
 
 /// Date and time in UTC.
 pub(crate) fn date_of(unix_ms: i64) -> String {
-    let seconds = unix_ms.div_euclid(1000);
-    let (year, month, day) = model::calendar::date_of(seconds.div_euclid(86_400));
-    let within = seconds.rem_euclid(86_400);
-    format!("{year}-{month:02}-{day:02} {:02}:{:02}", within / 3600, within / 60 % 60)
+    model::calendar::format_utc(unix_ms, "%Y-%m-%d %H:%M")
 }

@@ -232,11 +232,7 @@ fn consumer_lines(tool: &ConsumerPerf, began_ms: i64, found: &ReadOnly) -> Strin
 
 /// As the tool writes times, in UTC.
 fn time_of(unix_ms: i64) -> String {
-    let (seconds, ms) = (unix_ms.div_euclid(1000), unix_ms.rem_euclid(1000));
-    let (year, month, day) = model::calendar::date_of(seconds.div_euclid(86_400));
-    let within = seconds.rem_euclid(86_400);
-    let (hour, minute, second) = (within / 3600, within / 60 % 60, within % 60);
-    format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}:{ms:03}")
+    model::calendar::format_utc(unix_ms, "%Y-%m-%d %H:%M:%S:%3f")
 }
 
 #[cfg(test)]

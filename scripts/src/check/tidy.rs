@@ -122,7 +122,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "benches",
         &["model", "runtime", "wire", "client", "storage", "partition", "broker", "config"],
     ),
-    ("scripts", &["testkit"]),
+    ("scripts", &["object_store", "testkit"]),
 ];
 
 /// The folders of the crates whose messages only developers read.

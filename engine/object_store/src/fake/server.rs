@@ -79,6 +79,10 @@ impl FakeStore {
         received: Received,
         mut fault: Option<Fault>,
     ) -> Reply {
+        let latency = self.state.borrow().benchmark_latency;
+        if let Some(latency) = latency {
+            timer::sleep(latency).await;
+        }
         match fault {
             Some(Fault::Unavailable) => return Reply::error(503, "SlowDown"),
             Some(Fault::Denied) => return Reply::error(403, "AccessDenied"),

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// The name of the only bucket.
 pub const BUCKET: &str = "weir";
@@ -56,6 +57,9 @@ pub(super) struct State {
     pub(super) connections: u64,
     pub(super) needs_unquoted_etags: bool,
     pub(super) needs_encryption: bool,
+    /// The latency of every request while the store serves a benchmark.
+    pub(super) benchmark_latency: Option<Duration>,
+    writes: u64,
     log: VecDeque<Request>,
     counts: BTreeMap<Operation, u64>,
 }
@@ -103,9 +107,26 @@ impl FakeStore {
 
     /// Creates or replaces an object. As in S3, equal bytes get equal ETags.
     pub fn insert(&self, key: &str, bytes: Vec<u8>) {
-        let etag = format!("\"{}\"", &sha256_hex(&bytes)[..32]);
-        let object = Object { bytes, etag };
-        self.state.borrow_mut().objects.insert(key.to_owned(), object);
+        let mut state = self.state.borrow_mut();
+        state.writes += 1;
+        let etag = match state.benchmark_latency {
+            Some(_) => format!("\"{}\"", state.writes),
+            None => format!("\"{}\"", &sha256_hex(&bytes)[..32]),
+        };
+        state.objects.insert(key.to_owned(), Object { bytes, etag });
+    }
+
+    /// The key and the size of each object.
+    #[must_use]
+    pub fn sizes(&self) -> Vec<(String, usize)> {
+        let state = self.state.borrow();
+        state.objects.iter().map(|(key, object)| (key.clone(), object.bytes.len())).collect()
+    }
+
+    /// Delays every request. The store then verifies no signature and hashes only small bodies,
+    /// so that it takes little CPU time from the broker beside it.
+    pub fn serve_benchmark(&self, latency: Duration) {
+        self.state.borrow_mut().benchmark_latency = Some(latency);
     }
 
     /// Removes an object, and returns whether it existed.

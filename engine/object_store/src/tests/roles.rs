@@ -1,7 +1,6 @@
 //! The credentials of roles, from scripted services in the simulator.
 
 use super::support::{FAKE, SCRIPTED, assert_fails, bucket_of, response, script, simulate};
-use crate::credentials::unix_ms_of;
 use crate::error::ErrorKind;
 use crate::fake::{ACCESS_KEY_ID, Fault, SECRET_ACCESS_KEY};
 use crate::handle::Bucket;
@@ -143,14 +142,4 @@ fn the_instance_metadata_service_is_used_only_on_request() {
         assert!(bucket.get("k").await.unwrap().is_none());
         assert_eq!(calls.get(), 3);
     });
-}
-
-#[test]
-fn expiry_times_are_parsed_with_their_zone() {
-    for text in ["2023-11-14T22:13:20Z", "2023-11-14T22:13:20.123Z", "2023-11-14T23:43:20+01:30"] {
-        assert_eq!(unix_ms_of(text), Some(1_700_000_000_000), "{text}");
-    }
-    for text in ["", "2023-11-14T22:13:20", "2023-13-14T22:13:20Z", "2023-11-14T22:13:2é"] {
-        assert_eq!(unix_ms_of(text), None, "{text}");
-    }
 }

@@ -88,10 +88,7 @@ pub fn time_of(unix_ms: i64) -> String {
     if unix_ms < 0 {
         return "none".to_owned();
     }
-    let (days, seconds) = (unix_ms.div_euclid(86_400_000), unix_ms.rem_euclid(86_400_000) / 1000);
-    let (year, month, day) = model::calendar::date_of(days);
-    let (h, m, s) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{h:02}:{m:02}:{s:02}.{:03}Z", unix_ms.rem_euclid(1000))
+    model::calendar::format_rfc3339(unix_ms)
 }
 
 async fn segment(
