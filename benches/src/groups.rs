@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 use clap::{Parser, ValueEnum};
+use client::ClientError;
 use client::{Connection, Settings};
 use model::ErrorCode;
 use runtime::{Io, Runtime, clock, process, timer};
@@ -50,7 +51,7 @@ struct Args {
 
 impl Args {
     async fn connect(&self) -> Result<Connection, String> {
-        Connection::open(&self.bootstrap_server, &Settings::plaintext("bench")).await
+        Ok(Connection::open(&self.bootstrap_server, &Settings::plaintext("bench")).await?)
     }
 }
 
@@ -103,8 +104,13 @@ impl Seat {
                 member_id.clone_from(&joined.member_id);
                 match take_seat(connection, &group, joined).await {
                     Ok((seat, members)) if members == args.members => return Ok(seat),
-                    Err(why) if !why.contains("REBALANCE") && !why.contains("GENERATION") => {
-                        return Err(why);
+                    Err(why)
+                        if !matches!(
+                            why.code(),
+                            Some(ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration)
+                        ) =>
+                    {
+                        return Err(why.into());
                     }
                     _ => {}
                 }
@@ -181,7 +187,7 @@ async fn take_seat(
     connection: &mut Connection,
     group: &str,
     joined: JoinGroupResponse,
-) -> Result<(Seat, usize), String> {
+) -> Result<(Seat, usize), ClientError> {
     let assignments = joined.members.iter().map(|member| SyncGroupAssignment {
         member_id: member.member_id.clone(),
         assignment: vec![2; joined.members.len()],
@@ -204,7 +210,7 @@ async fn take_seat(
             },
             synced.assignment.len(),
         )),
-        error => Err(format!("sync: {}", error.name())),
+        error => Err(ClientError::from(error).context("sync")),
     }
 }
 
@@ -275,7 +281,11 @@ async fn heartbeats(args: &Rc<Args>) -> Result<(), String> {
 /// What is answered at once, by the shard that reads it: what it costs is what waking up does.
 async fn ask_nothing(connection: &mut Connection) -> Result<(), String> {
     let request = ListPartitionReassignmentsRequest::default();
-    connection.ask::<_, ListPartitionReassignmentsResponse>(&request).await.map(drop)
+    connection
+        .ask::<_, ListPartitionReassignmentsResponse>(&request)
+        .await
+        .map(drop)
+        .map_err(String::from)
 }
 
 /// Percent of a core that the broker takes from now on, and microseconds a request.
@@ -415,7 +425,7 @@ async fn rebalance(args: &Args) -> Result<(), String> {
             runtime::spawn(async move {
                 let mut own = connection.borrow_mut().take().expect("idle");
                 let asked = own.ask(&ApiVersionsRequest::default()).await;
-                let _: Result<ApiVersionsResponse, String> = asked;
+                let _: Result<ApiVersionsResponse, _> = asked;
                 *connection.borrow_mut() = Some(own);
                 answered.set(answered.get() + 1);
             });

@@ -153,7 +153,7 @@ impl Lookups {
             let response: Result<ListOffsetsResponse, String> = match self.unreachable.get(&leader)
             {
                 Some(why) => Err(why.clone()),
-                None => cluster.ask_at(&address, &request(&led, query)).await,
+                None => cluster.ask_at(&address, &request(&led, query)).await.map_err(String::from),
             };
             let results = response.map(results_of).inspect_err(|why| {
                 self.unreachable.insert(leader, why.clone());

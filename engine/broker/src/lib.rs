@@ -9,6 +9,7 @@
 mod api;
 mod cluster;
 mod coordinators;
+mod error;
 mod fetch;
 mod metadata;
 mod network;
@@ -22,3 +23,5 @@ pub mod server;
 mod shadow;
 mod shard;
 mod share_groups;
+
+pub use error::BrokerError;

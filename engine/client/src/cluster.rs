@@ -1,8 +1,8 @@
 //! A cluster as a client sees it: brokers, leaders, coordinators, and a connection to each that is
 //! asked for something.
 
-use crate::connection::CLOSED;
 use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
 use crate::settings::Settings;
 use model::ErrorCode;
 use runtime::notify::Notify;
@@ -53,13 +53,13 @@ pub struct Cluster {
 const NEXT_BOOTSTRAP_AFTER: Duration = Duration::from_millis(500);
 
 /// Why a request failed that was for the controllers. The protocol has no error for a broker that reaches none.
-fn of_controllers(why: String) -> String {
-    if !why.ends_with(CLOSED) {
+fn of_controllers(why: ClientError) -> ClientError {
+    if why.kind() != ErrorKind::Closed {
         return why;
     }
-    format!(
-        "{why}; the broker may have no active controller: start a majority of the controllers; if \
-         they run Weir and are permanently lost, see `weir recover-quorum --help`"
+    why.followed_by(
+        "; the broker may have no active controller: start a majority of the controllers; if \
+         they run Weir and are permanently lost, see `weir recover-quorum --help`",
     )
 }
 
@@ -68,7 +68,7 @@ impl Cluster {
     ///
     /// # Errors
     /// None of them answers.
-    pub async fn open(servers: &str, settings: &Settings) -> Result<Self, String> {
+    pub async fn open(servers: &str, settings: &Settings) -> Result<Self, ClientError> {
         let mut cluster = Self::new(servers, settings);
         cluster.metadata(Some(Vec::new())).await?;
         Ok(cluster)
@@ -91,7 +91,7 @@ impl Cluster {
     ///
     /// # Errors
     /// No broker responds within the timeout. The message has the reason for each.
-    pub async fn open_first(servers: &str, settings: &Settings) -> Result<Self, String> {
+    pub async fn open_first(servers: &str, settings: &Settings) -> Result<Self, ClientError> {
         let addresses: Vec<&str> = servers.split(',').map(str::trim).collect();
         let (started, timeout) = (clock::now(), settings.timeout());
         let (opened, changed) = (RefCell::new(None), Notify::default());
@@ -102,8 +102,10 @@ impl Cluster {
             let delay = NEXT_BOOTSTRAP_AFTER.min(timeout / addresses.len() as u32) * rank;
             timer::before(Some(started + delay), others_failed).await;
             let open = timer::before(Some(started + timeout), Self::open_at(address, settings));
-            let timed_out =
-                || Err(format!("cannot reach broker {address}: no response within {timeout:?}"));
+            let timed_out = || {
+                Err(ErrorKind::TimedOut
+                    .with(format!("cannot reach broker {address}: no response within {timeout:?}")))
+            };
             match open.await.unwrap_or_else(timed_out) {
                 Ok(cluster) => _ = opened.borrow_mut().get_or_insert(cluster),
                 Err(why) => _ = failures.borrow_mut().insert(rank, why),
@@ -112,12 +114,13 @@ impl Cluster {
         };
         let attempts = runtime::all((0..).zip(&addresses).map(&attempt).collect());
         runtime::race(attempts, changed.until(|| opened.borrow().as_ref().map(|_| ()))).await;
-        let failures: Vec<String> = failures.take().into_values().collect();
-        let cluster = opened.take().ok_or_else(|| failures.join("; "))?;
+        let join = |all: ClientError, next| all.followed_by(&format!("; {next}"));
+        let failure = || failures.take().into_values().reduce(join).expect("every attempt failed");
+        let cluster = opened.take().ok_or_else(failure)?;
         Ok(Self { servers: servers.to_owned(), ..cluster })
     }
 
-    async fn open_at(address: &str, settings: &Settings) -> Result<Self, String> {
+    async fn open_at(address: &str, settings: &Settings) -> Result<Self, ClientError> {
         let cluster = Self::open(address, settings).await?;
         Ok(Self { preferred: Some(address.to_owned()), ..cluster })
     }
@@ -139,7 +142,7 @@ impl Cluster {
         self.connections.clear();
     }
 
-    async fn connection(&mut self, address: &str) -> Result<&mut Connection, String> {
+    async fn connection(&mut self, address: &str) -> Result<&mut Connection, ClientError> {
         let known = self.connections.get(address);
         if known.is_none_or(Connection::is_due_for_renewal) {
             let connection = Connection::open(address, &self.settings).await?;
@@ -153,14 +156,15 @@ impl Cluster {
     async fn on_connection<T>(
         &mut self,
         address: &str,
-        call: impl AsyncFnOnce(&mut Connection) -> Result<T, String>,
-    ) -> Result<T, String> {
+        call: impl AsyncFnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
         address.clone_into(&mut self.last_address);
         let preferred = self.preferred.take_if(|preferred| preferred == address);
         self.connection(address).await?;
         let mut connection = self.connections.remove(address).expect("connected above");
-        let result =
-            call(&mut connection).await.map_err(|why| format!("broker {address}: {why}"))?;
+        let result = call(&mut connection)
+            .await
+            .map_err(|why| why.context(format_args!("broker {address}")))?;
         self.connections.insert(address.to_owned(), connection);
         self.preferred = self.preferred.take().or(preferred);
         Ok(result)
@@ -170,12 +174,13 @@ impl Cluster {
     ///
     /// # Errors
     /// No broker accepts a connection.
-    pub async fn any_address(&mut self) -> Result<String, String> {
+    pub async fn any_address(&mut self) -> Result<String, ClientError> {
         let known = self.nodes.iter().map(|node| node.address.clone());
         let servers = self.servers.split(',').map(|server| server.trim().to_owned());
         let all = self.preferred.clone().into_iter().chain(known).chain(servers);
         let all: Vec<String> = all.filter(|server| !server.is_empty()).collect();
-        let mut last = format!("{:?} is not a broker address; use HOST:PORT", self.servers);
+        let mut last = ErrorKind::InvalidInput
+            .with(format!("{:?} is not a broker address; use HOST:PORT", self.servers));
         for address in all {
             match self.connection(&address).await {
                 Ok(_) => return Ok(address),
@@ -189,7 +194,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As `Connection::ask`.
-    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
         let address = self.any_address().await?;
         self.ask_at(&address, request).await
     }
@@ -201,7 +206,7 @@ impl Cluster {
     pub async fn committed_offsets(
         &mut self,
         group: &str,
-    ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, String> {
+    ) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, ClientError> {
         let address = self.coordinator_of(group).await?;
         let fetch =
             async |connection: &mut Connection| committed_offsets(connection, group, None).await;
@@ -216,7 +221,7 @@ impl Cluster {
         &mut self,
         address: &str,
         request: &Q,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         self.request_within(address, request, self.settings.timeout()).await
     }
 
@@ -232,7 +237,7 @@ impl Cluster {
         address: &str,
         request: &Q,
         limit: Duration,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         let call =
             async |connection: &mut Connection| connection.request_within(request, limit).await;
         self.on_connection(address, call).await
@@ -245,7 +250,7 @@ impl Cluster {
     pub async fn ask_controller<Q: Message, A: Message>(
         &mut self,
         request: &Q,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         match self.nodes.iter().find(|node| node.id == self.controller).cloned() {
             Some(node) => self.ask_at(&node.address, request).await.map_err(of_controllers),
             None => self.ask_through(request).await,
@@ -256,7 +261,10 @@ impl Cluster {
     ///
     /// # Errors
     /// As `Connection::ask`.
-    pub async fn ask_through<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+    pub async fn ask_through<Q: Message, A: Message>(
+        &mut self,
+        request: &Q,
+    ) -> Result<A, ClientError> {
         self.ask(request).await.map_err(of_controllers)
     }
 
@@ -264,7 +272,7 @@ impl Cluster {
     ///
     /// # Errors
     /// No broker answers.
-    pub async fn speaks(&mut self, key: wire::ApiKey) -> Result<bool, String> {
+    pub async fn speaks(&mut self, key: wire::ApiKey) -> Result<bool, ClientError> {
         let address = self.any_address().await?;
         Ok(self.connection(&address).await?.version(key, i16::MAX).is_ok())
     }
@@ -276,7 +284,7 @@ impl Cluster {
     pub async fn metadata(
         &mut self,
         topics: Option<Vec<String>>,
-    ) -> Result<MetadataResponse, String> {
+    ) -> Result<MetadataResponse, ClientError> {
         let named = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
         let request = MetadataRequest {
             topics: topics.map(|topics| topics.into_iter().map(named).collect()),
@@ -303,7 +311,7 @@ impl Cluster {
     ///
     /// # Errors
     /// There is none.
-    pub async fn coordinator_of(&mut self, group: &str) -> Result<String, String> {
+    pub async fn coordinator_of(&mut self, group: &str) -> Result<String, ClientError> {
         self.find(Coordinated::Group, group).await
     }
 
@@ -311,7 +319,7 @@ impl Cluster {
     ///
     /// # Errors
     /// There is none.
-    pub async fn transaction_coordinator_of(&mut self, id: &str) -> Result<String, String> {
+    pub async fn transaction_coordinator_of(&mut self, id: &str) -> Result<String, ClientError> {
         self.find(Coordinated::Transaction, id).await
     }
 
@@ -319,7 +327,7 @@ impl Cluster {
     pub(crate) async fn look_up_coordinator(
         &mut self,
         group: &str,
-    ) -> Result<Result<String, ErrorCode>, String> {
+    ) -> Result<Result<String, ErrorCode>, ClientError> {
         self.look_up(Coordinated::Group, group).await
     }
 
@@ -327,24 +335,29 @@ impl Cluster {
         &mut self,
         what: Coordinated,
         key: &str,
-    ) -> Result<Result<String, ErrorCode>, String> {
+    ) -> Result<Result<String, ErrorCode>, ClientError> {
         let address = self.any_address().await?;
         let call =
             async |connection: &mut Connection| find_coordinator_of(connection, what, key).await;
         self.on_connection(&address, call).await
     }
 
-    async fn find(&mut self, what: Coordinated, key: &str) -> Result<String, String> {
+    async fn find(&mut self, what: Coordinated, key: &str) -> Result<String, ClientError> {
         let mut last = String::new();
         for _ in 0..50 {
             match self.look_up(what, key).await? {
                 Ok(address) => return Ok(address),
                 Err(error) if error.is_retriable() => last = error.name().to_owned(),
-                Err(error) => return Err(format!("{} {key}: {}", what.name(), error.name())),
+                Err(error) => {
+                    return Err(
+                        ClientError::from(error).context(format_args!("{} {key}", what.name()))
+                    );
+                }
             }
             timer::sleep(Duration::from_millis(100)).await;
         }
-        Err(format!("{} {key} has no coordinator: {last}", what.name()))
+        Err(ErrorKind::Unavailable
+            .with(format!("{} {key} has no coordinator: {last}", what.name())))
     }
 }
 
@@ -357,7 +370,7 @@ pub async fn committed_offsets(
     coordinator: &mut Connection,
     group: &str,
     topics: Option<Vec<OffsetFetchTopic>>,
-) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, String> {
+) -> Result<Result<Vec<OffsetFetchTopicResponse>, ErrorCode>, ClientError> {
     let asked = OffsetFetchGroup {
         group_id: group.to_owned(),
         topics: topics.clone(),
@@ -403,7 +416,7 @@ impl Coordinated {
 pub async fn find_coordinator(
     connection: &mut Connection,
     group: &str,
-) -> Result<Result<String, ErrorCode>, String> {
+) -> Result<Result<String, ErrorCode>, ClientError> {
     find_coordinator_of(connection, Coordinated::Group, group).await
 }
 
@@ -411,7 +424,7 @@ async fn find_coordinator_of(
     connection: &mut Connection,
     what: Coordinated,
     key: &str,
-) -> Result<Result<String, ErrorCode>, String> {
+) -> Result<Result<String, ErrorCode>, ClientError> {
     let request = FindCoordinatorRequest {
         key: key.to_owned(),
         key_type: what as i8,
@@ -432,8 +445,12 @@ async fn find_coordinator_of(
 ///
 /// # Errors
 /// None of them answers.
-pub async fn open_any(servers: &str, settings: &Settings) -> Result<(Connection, String), String> {
-    let mut last = format!("{servers:?} is not a broker address; use HOST:PORT");
+pub async fn open_any(
+    servers: &str,
+    settings: &Settings,
+) -> Result<(Connection, String), ClientError> {
+    let mut last =
+        ErrorKind::InvalidInput.with(format!("{servers:?} is not a broker address; use HOST:PORT"));
     for server in servers.split(',').map(str::trim).filter(|server| !server.is_empty()) {
         match Connection::open(server, settings).await {
             Ok(connection) => return Ok((connection, server.to_owned())),
@@ -450,7 +467,7 @@ pub async fn open_any(servers: &str, settings: &Settings) -> Result<(Connection,
 pub async fn describe(
     connection: &mut Connection,
     topic: &str,
-) -> Result<Option<TopicView>, String> {
+) -> Result<Option<TopicView>, ClientError> {
     let asked = MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() };
     let request = MetadataRequest {
         topics: Some(vec![asked]),
@@ -486,7 +503,7 @@ pub async fn create(
     partitions: i32,
     replication_factor: i16,
     configs: Vec<CreatableTopicConfig>,
-) -> Result<TopicView, String> {
+) -> Result<TopicView, ClientError> {
     let new = CreatableTopic {
         name: topic.to_owned(),
         num_partitions: Some(partitions),
@@ -501,7 +518,7 @@ pub async fn create(
         let error = ErrorCode::from_code(result.error_code);
         let refused = connection.refusal("Create", &format!("topic {topic}"), error);
         let why = result.error_message.as_deref().unwrap_or_default();
-        return Err(format!("{refused} {why}").trim_end().to_owned());
+        return Err(refused.followed_by(format!(" {why}").trim_end()));
     }
     for _ in 0..100 {
         if let Some(view) = describe(connection, topic).await? {
@@ -509,14 +526,14 @@ pub async fn create(
         }
         timer::sleep(Duration::from_millis(100)).await;
     }
-    Err(format!("topic {topic} has no leaders after 10 s"))
+    Err(ErrorKind::Unavailable.with(format!("topic {topic} has no leaders after 10 s")))
 }
 
 /// Deletes a topic.
 ///
 /// # Errors
 /// The broker does not answer.
-pub async fn delete(connection: &mut Connection, topic: &str) -> Result<(), String> {
+pub async fn delete(connection: &mut Connection, topic: &str) -> Result<(), ClientError> {
     let state = DeleteTopicState { name: Some(topic.to_owned()), ..Default::default() };
     let request = DeleteTopicsRequest {
         topics: vec![state],
@@ -535,7 +552,7 @@ pub async fn end_offsets(
     connection: &mut Connection,
     topic: &str,
     partitions: &[i32],
-) -> Result<BTreeMap<i32, i64>, String> {
+) -> Result<BTreeMap<i32, i64>, ClientError> {
     const LATEST: i64 = -1;
     offsets_at(connection, topic, partitions, LATEST).await
 }
@@ -548,7 +565,7 @@ pub async fn start_offsets(
     connection: &mut Connection,
     topic: &str,
     partitions: &[i32],
-) -> Result<BTreeMap<i32, i64>, String> {
+) -> Result<BTreeMap<i32, i64>, ClientError> {
     const EARLIEST: i64 = -2;
     offsets_at(connection, topic, partitions, EARLIEST).await
 }
@@ -558,7 +575,7 @@ async fn offsets_at(
     topic: &str,
     partitions: &[i32],
     timestamp: i64,
-) -> Result<BTreeMap<i32, i64>, String> {
+) -> Result<BTreeMap<i32, i64>, ClientError> {
     let ask = |index: &i32| ListOffsetsPartition {
         partition_index: *index,
         timestamp,

@@ -1,5 +1,6 @@
 //! A connection to a broker as a Kafka client has it: negotiated versions, who one is, frames both ways.
 
+use crate::error::{ClientError, ErrorKind};
 use crate::reach::{connect, connect_at};
 use crate::sasl::{Credentials, Exchange};
 use crate::settings::{Known, Settings};
@@ -15,7 +16,6 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 use transport::Stream;
-use transport::describe_error;
 use wire::ApiKey;
 use wire::frame::response_frame_bytes;
 use wire::header::{begin_request, finish_frame, read_response_header};
@@ -24,8 +24,6 @@ use wire::messages::{
     SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use wire::primitives::Reader;
-
-pub(crate) const CLOSED: &str = "the broker closed the connection";
 
 /// The last version in which offsets are of topics by name, and not by id.
 const OFFSETS_BY_NAME: i16 = 9;
@@ -58,7 +56,7 @@ impl Connection {
     ///
     /// # Errors
     /// It cannot be reached, does not speak the protocol, or one side does not accept the other.
-    pub async fn open(address: &str, settings: &Settings) -> Result<Self, String> {
+    pub async fn open(address: &str, settings: &Settings) -> Result<Self, ClientError> {
         // Rare, and large: who may have to connect does not hold the memory for it all the time.
         Box::pin(Self::open_now(address, None, settings)).await
     }
@@ -71,7 +69,7 @@ impl Connection {
         address: &str,
         at: SocketAddr,
         settings: &Settings,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClientError> {
         Box::pin(Self::open_now(address, Some(at), settings)).await
     }
 
@@ -79,10 +77,10 @@ impl Connection {
         address: &str,
         at: Option<SocketAddr>,
         settings: &Settings,
-    ) -> Result<Self, String> {
-        let cannot = |why: String| match at {
-            Some(at) => format!("cannot reach {at}: {why}"),
-            None => format!("cannot reach broker {address}: {why}"),
+    ) -> Result<Self, ClientError> {
+        let cannot = |why: ClientError| match at {
+            Some(at) => why.context(format_args!("cannot reach {at}")),
+            None => why.context(format_args!("cannot reach broker {address}")),
         };
         let tls = settings.security.tls();
         let stream = match at {
@@ -91,7 +89,9 @@ impl Connection {
         };
         let mut stream = stream.map_err(cannot)?;
         if let Some(tls) = &settings.security.tls {
-            stream.watch_revocation(tls).map_err(cannot)?;
+            stream
+                .watch_revocation(tls)
+                .map_err(|why| cannot(ErrorKind::Tls.with(why.to_string())))?;
         }
         let mut pool = ReceivePool::new(RECEIVE_CHUNK_BYTES, 4);
         let mut connection = Self {
@@ -107,7 +107,10 @@ impl Connection {
             throttled_until: None,
         };
         connection.negotiate().await.map_err(cannot)?;
-        connection.start_session().await.map_err(|why| format!("broker {address}: {why}"))?;
+        connection
+            .start_session()
+            .await
+            .map_err(|why| why.context(format_args!("broker {address}")))?;
         if let Some(after) = settings.renew_after {
             // Not all at once: between half the time and one and a half.
             let at =
@@ -119,44 +122,49 @@ impl Connection {
     }
 
     /// Authenticates, or re-authenticates on the same connection (KIP-368).
-    async fn start_session(&mut self) -> Result<(), String> {
+    async fn start_session(&mut self) -> Result<(), ClientError> {
         let security = std::sync::Arc::clone(&self.settings.security);
         let Some((mechanism, known)) = &security.login else { return Ok(()) };
         let credentials = match known {
             Known::By(credentials) => credentials.clone(),
             Known::Bearer(tokens) => Credentials::Bearer {
-                token: tokens.token().await?,
+                token: tokens.token().await.map_err(|why| ErrorKind::Credentials.with(why))?,
                 extensions: tokens.extensions.clone(),
             },
         };
         let authenticated = self.authenticate(mechanism, credentials).await;
         self.reauthenticate_at = self.renew_at;
         if let (Known::Bearer(tokens), Err(why)) = (known, &authenticated)
-            && why.starts_with(&ErrorCode::SaslAuthenticationFailed.name())
+            && why.code() == Some(ErrorCode::SaslAuthenticationFailed)
         {
             tokens.cache.on_rejected();
-            return Err(format!("{mechanism}: {why}; the broker's log has the reason"));
+            return Err(why
+                .clone()
+                .context(mechanism)
+                .followed_by("; the broker's log has the reason"));
         }
-        authenticated.map_err(|why| format!("{mechanism}: {why}"))
+        authenticated.map_err(|why| why.context(mechanism))
     }
 
     /// Renews the SASL session if that is due. A caller that frames its own requests calls this
     /// while no response is outstanding. The box breaks the recursion through `ask_within`.
     pub fn renew_session(
         &mut self,
-    ) -> Option<Pin<Box<dyn Future<Output = Result<(), String>> + '_>>> {
+    ) -> Option<Pin<Box<dyn Future<Output = Result<(), ClientError>> + '_>>> {
         self.reauthenticate_at.take_if(|at| clock::now() >= *at)?;
         Some(Box::pin(self.start_session()))
     }
 
     /// Says who one is (KIP-43, KIP-152).
-    async fn authenticate(&mut self, mechanism: &str, who: Credentials) -> Result<(), String> {
+    async fn authenticate(&mut self, mechanism: &str, who: Credentials) -> Result<(), ClientError> {
         let asked = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
         let response: SaslHandshakeResponse = self.ask(&asked).await?;
         if response.error_code != 0 {
-            return Err(format!(
-                "the broker enables only these SASL mechanisms: {}",
-                response.mechanisms.join(", ")
+            return Err(ErrorKind::Broker(ErrorCode::from_code(response.error_code)).with(
+                format!(
+                    "the broker enables only these SASL mechanisms: {}",
+                    response.mechanisms.join(", ")
+                ),
             ));
         }
         let nonce = format!("{:016x}{:016x}", random::seed(), random::seed());
@@ -166,27 +174,33 @@ impl Connection {
             let asked = SaslAuthenticateRequest { auth_bytes };
             let response: SaslAuthenticateResponse = self.ask(&asked).await?;
             if response.error_code != 0 {
-                let error = ErrorCode::from_code(response.error_code).name();
+                let error = ErrorCode::from_code(response.error_code);
                 let why = response.error_message.unwrap_or_default();
-                return Err(format!("{error} {why}").trim_end().to_owned());
+                return Err(
+                    ErrorKind::Broker(error).with(format!("{} {why}", error.name()).trim_end())
+                );
             }
             let lifetime_ms = response.session_lifetime_ms as f64 * RENEWED_AFTER;
             self.renew_at = (lifetime_ms > 0.0)
                 .then(|| clock::now() + Duration::from_secs_f64(lifetime_ms / 1000.0));
-            next = exchange.answer(&response.auth_bytes)?;
+            next = exchange
+                .answer(&response.auth_bytes)
+                .map_err(|why| ErrorKind::Credentials.with(why))?;
         }
         Ok(())
     }
 
     /// A refusal in words: who may not do what, or what is wrong. `operation` is Kafka's word for it.
     #[must_use]
-    pub fn refusal(&self, operation: &str, resource: &str, error: ErrorCode) -> String {
+    pub fn refusal(&self, operation: &str, resource: &str, error: ErrorCode) -> ClientError {
         let name = error.name();
-        if name.ends_with("AUTHORIZATION_FAILED") {
+        if error.is_authorization_failure() {
             let who = self.settings.security.principal();
-            return format!("{who} may not {operation} {resource} ({name})");
+            return ErrorKind::Broker(error)
+                .with(format!("{who} may not {operation} {resource} ({name})"));
         }
-        format!("{operation} {resource}: {name}: {}", error.meaning())
+        ErrorKind::Broker(error)
+            .with(format!("{operation} {resource}: {name}: {}", error.meaning()))
     }
 
     /// Whether another connection is to take this one's place: the broker will soon hang up because of the time since the
@@ -215,7 +229,7 @@ impl Connection {
         }
     }
 
-    async fn negotiate(&mut self) -> Result<(), String> {
+    async fn negotiate(&mut self) -> Result<(), ClientError> {
         let asked = ApiVersionsRequest::default();
         let response: ApiVersionsResponse =
             self.ask_within(&asked, 0, self.settings.timeout()).await?;
@@ -235,12 +249,12 @@ impl Connection {
     ///
     /// # Errors
     /// There is none.
-    pub fn version(&self, key: ApiKey, max: i16) -> Result<i16, String> {
+    pub fn version(&self, key: ApiKey, max: i16) -> Result<i16, ClientError> {
         let api = key.api();
         let (min, theirs) = self.versions.get(&(key as i16)).copied().unwrap_or((1, 0));
         let version = theirs.min(max);
         if version < min.max(api.version_min) {
-            return Err(format!(
+            return Err(ErrorKind::UnsupportedVersion.with(format!(
                 "the broker supports {} {}, and the client needs a version from {} to {max}",
                 api.name,
                 if min > theirs {
@@ -249,7 +263,7 @@ impl Connection {
                     format!("versions {min} to {theirs}")
                 },
                 api.version_min
-            ));
+            )));
         }
         Ok(version)
     }
@@ -258,7 +272,7 @@ impl Connection {
     ///
     /// # Errors
     /// No common version, no answer in time, a broken connection or a malformed answer.
-    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, String> {
+    pub async fn ask<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, ClientError> {
         self.request_within(request, self.settings.timeout()).await
     }
 
@@ -267,7 +281,7 @@ impl Connection {
         &mut self,
         request: &Q,
         limit: Duration,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         let newest = match Q::KEY {
             ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
             key => key.api().version_max,
@@ -285,11 +299,12 @@ impl Connection {
         request: &Q,
         version: i16,
         limit: Duration,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         self.send(Q::KEY, version, |out| request.encode(out, version)).await?;
         let body = self.response(Q::KEY, version, limit).await?;
-        A::decode(&mut Reader::new(&body), version)
-            .map_err(|error| format!("malformed {} response: {error}", Q::KEY.api().name))
+        A::decode(&mut Reader::new(&body), version).map_err(|error| {
+            ErrorKind::Malformed.with(format!("malformed {} response: {error}", Q::KEY.api().name))
+        })
     }
 
     /// Sends one request, whose body `encode` appends.
@@ -298,7 +313,7 @@ impl Connection {
         key: ApiKey,
         version: i16,
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
         self.await_throttle_end().await;
         if let Some(renewal) = self.renew_session() {
             renewal.await?;
@@ -308,7 +323,9 @@ impl Connection {
         encode(&mut out);
         finish_frame(&mut out, 0, 0);
         let sent = self.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
-        sent.map_err(|error| format!("sending {} failed: {error}", key.api().name))
+        sent.map_err(|error| {
+            ErrorKind::Network.with(format!("sending {} failed: {error}", key.api().name))
+        })
     }
 
     /// Receives the body of the response to the last request.
@@ -317,15 +334,18 @@ impl Connection {
         key: ApiKey,
         version: i16,
         limit: Duration,
-    ) -> Result<SharedBytes, String> {
+    ) -> Result<SharedBytes, ClientError> {
         let (name, seconds) = (key.api().name, limit.as_secs_f64());
         let frame = within(limit, self.receive())
             .await
-            .ok_or_else(|| format!("no response to {name} within {seconds} s"))?
-            .map_err(|why| format!("{name}: {why}{}", self.advice()))?;
+            .ok_or_else(|| {
+                ErrorKind::TimedOut.with(format!("no response to {name} within {seconds} s"))
+            })?
+            .map_err(|why| why.context(name).followed_by(self.advice()))?;
         self.answers += 1;
-        let (_, body) = read_response_header(&frame, key, version)
-            .map_err(|error| format!("malformed {name} response: {error}"))?;
+        let (_, body) = read_response_header(&frame, key, version).map_err(|error| {
+            ErrorKind::Malformed.with(format!("malformed {name} response: {error}"))
+        })?;
         Ok(frame.slice(frame.len() - body.rest().len()..frame.len()))
     }
 
@@ -350,7 +370,7 @@ impl Connection {
     ///
     /// # Errors
     /// A broken connection or frame.
-    pub async fn receive(&mut self) -> Result<SharedBytes, String> {
+    pub async fn receive(&mut self) -> Result<SharedBytes, ClientError> {
         let buffer = self.buffer.as_mut().expect("given away only with the connection");
         receive_frame(&self.socket, buffer, &mut self.pool).await
     }
@@ -378,12 +398,15 @@ pub async fn receive_frame(
     socket: &Stream,
     buffer: &mut ReceiveBuffer,
     pool: &mut ReceivePool,
-) -> Result<SharedBytes, String> {
+) -> Result<SharedBytes, ClientError> {
     loop {
         if buffer.bytes().starts_with(&TLS_ALERT) && !socket.is_encrypted() {
-            return Err("the listener uses TLS; set security.protocol=SSL or SASL_SSL".to_owned());
+            return Err(
+                ErrorKind::Tls.with("the listener uses TLS; set security.protocol=SSL or SASL_SSL")
+            );
         }
-        let wanted = response_frame_bytes(buffer.bytes()).map_err(|error| error.to_string())?;
+        let wanted = response_frame_bytes(buffer.bytes())
+            .map_err(|error| ErrorKind::Malformed.with(error.to_string()))?;
         if let Some(total) = wanted
             && buffer.bytes().len() >= total
         {
@@ -391,9 +414,9 @@ pub async fn receive_frame(
         }
         buffer.make_room_for_all(wanted.unwrap_or(0), pool);
         match socket.receive(buffer, wanted.unwrap_or(0)).await {
-            Ok(0) => return Err(CLOSED.to_owned()),
+            Ok(0) => return Err(ErrorKind::Closed.with("the broker closed the connection")),
             Ok(_) => {}
-            Err(error) => return Err(describe_error(&error)),
+            Err(error) => return Err(error.into()),
         }
     }
 }

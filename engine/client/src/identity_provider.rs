@@ -3,6 +3,7 @@
 use auth::jaas::Login;
 use auth::oauth::{KEY_SET_BYTES_MAX, KeySet, KeySetError};
 use http::HttpRequest;
+use http::RequestFailure;
 use http::proxy::Proxies;
 use model::text::redacted;
 use percent_encoding::percent_decode_str;
@@ -159,14 +160,9 @@ impl KeySetSource {
     }
 }
 
-/// Whether a request failed because the truststore lacks the server's CA.
-pub(crate) fn is_untrusted(why: &str) -> bool {
-    why.ends_with(transport::TRUSTSTORE_REMEDY)
-}
-
 /// Says where the truststore of a provider is set, which differs from that of a broker.
-pub(crate) fn with_jaas_remedy(why: String) -> String {
-    if is_untrusted(&why) { why + ", as an option in sasl.jaas.config" } else { why }
+pub(crate) fn with_jaas_remedy(failure: RequestFailure) -> String {
+    failure.message + if failure.is_untrusted { ", as an option in sasl.jaas.config" } else { "" }
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Finds the current leader of each partition, by merging the metadata of several brokers.
 
 use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
 use crate::settings::Settings;
 use model::ErrorCode;
 use runtime::notify::Notify;
@@ -29,10 +30,12 @@ pub async fn current_leaders(
     servers: &str,
     settings: &Settings,
     topics: &[String],
-) -> Result<Leaders, String> {
+) -> Result<Leaders, ClientError> {
     let mut seen = BTreeSet::from([""]);
     let all: Vec<&str> = servers.split(',').map(str::trim).filter(|one| seen.insert(one)).collect();
-    let failure = RefCell::new(format!("{servers:?} is not a broker address; use HOST:PORT"));
+    let failure = RefCell::new(
+        ErrorKind::InvalidInput.with(format!("{servers:?} is not a broker address; use HOST:PORT")),
+    );
     let (merged, responded) = (RefCell::new(WithEpochs::new()), Notify::default());
     let query = async |server: &&str| {
         match reported_by(server, settings, topics).await {
@@ -63,9 +66,12 @@ pub async fn leaders_of(
     servers: &str,
     settings: &Settings,
     topics: &[String],
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, ClientError> {
     let leader = |((topic, partition), leader): ((usize, i32), Option<String>)| {
-        leader.ok_or_else(|| format!("partition {}-{partition} has no leader", topics[topic]))
+        leader.ok_or_else(|| {
+            ErrorKind::Unavailable
+                .with(format!("partition {}-{partition} has no leader", topics[topic]))
+        })
     };
     current_leaders(servers, settings, topics).await?.into_iter().map(leader).collect()
 }
@@ -82,7 +88,7 @@ async fn reported_by(
     server: &str,
     settings: &Settings,
     topics: &[String],
-) -> Result<WithEpochs, String> {
+) -> Result<WithEpochs, ClientError> {
     let mut connection = Connection::open(server, settings).await?;
     let named =
         |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
@@ -111,7 +117,8 @@ async fn reported_by(
         }));
     }
     match reported.is_empty() {
-        true => Err(format!("broker {server} does not know topic {}", topics.join(", "))),
+        true => Err(ErrorKind::Broker(ErrorCode::UnknownTopicOrPartition)
+            .with(format!("broker {server} does not know topic {}", topics.join(", ")))),
         false => Ok(reported),
     }
 }

@@ -8,10 +8,12 @@ mod assignors;
 mod client_file;
 mod cluster;
 mod connection;
+mod error;
 mod identity_provider;
 mod jaas_file;
 mod leaders;
 mod member;
+mod membership;
 mod partitioner;
 mod reach;
 mod reader;
@@ -30,10 +32,12 @@ pub use cluster::{
     find_coordinator, open_any, start_offsets,
 };
 pub use connection::{Connection, receive_frame};
+pub use error::{ClientError, ErrorKind};
 pub use identity_provider::KeySetSource;
 pub use jaas_file::jaas_section;
 pub use leaders::{Leaders, current_leaders, leaders_of};
 pub use member::GroupMember;
+pub use membership::Membership;
 pub use partitioner::partition_of_key;
 pub use reach::{is_refused, listens};
 pub use reader::{OffsetSpec, PartitionRecords, ReadOptions, TopicReader};

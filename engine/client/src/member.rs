@@ -1,7 +1,9 @@
 //! A member of a consumer group in the classic protocol: it joins, sends heartbeats and commits.
 
-use crate::assignors::{ASSIGNORS, assign};
+use crate::assignors::ASSIGNORS;
 use crate::cluster::Cluster;
+use crate::error::{ClientError, ErrorKind};
+use crate::membership::Membership;
 use crate::routes::BACKOFF;
 use model::ErrorCode;
 use runtime::clock::{self, Nanos};
@@ -9,16 +11,12 @@ use runtime::timer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use wire::ApiKey;
-use wire::consumer_protocol::{assignment, partitions_of, subscription, topics_of};
+use wire::consumer_protocol::{partitions_of, topics_of};
 use wire::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, Message, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchGroup,
-    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, SyncGroupAssignment,
-    SyncGroupRequest, SyncGroupResponse,
+    HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, Message, OffsetCommitResponse,
+    OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic, SyncGroupResponse,
 };
 
-const PROTOCOL_TYPE: &str = "consumer";
 /// Kafka's defaults of `session.timeout.ms` and `max.poll.interval.ms`.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -30,11 +28,9 @@ const METADATA_INTERVAL: Duration = Duration::from_secs(10);
 /// `heartbeat` often, and `join` whenever `must_join` is true. Every method may be cancelled.
 pub struct GroupMember {
     cluster: Cluster,
-    group: String,
+    membership: Membership,
     topic: String,
     coordinator: Option<String>,
-    member_id: String,
-    generation: i32,
     must_join: bool,
     heartbeat_at: Nanos,
     /// The partition counts behind the current assignment, if this member computed it.
@@ -48,11 +44,9 @@ impl GroupMember {
     pub fn new(cluster: Cluster, group: &str, topic: &str) -> Self {
         Self {
             cluster,
-            group: group.to_owned(),
+            membership: Membership::new(group.to_owned()),
             topic: topic.to_owned(),
             coordinator: None,
-            member_id: String::new(),
-            generation: -1,
             must_join: true,
             heartbeat_at: clock::now(),
             assigned_counts: None,
@@ -70,25 +64,12 @@ impl GroupMember {
     ///
     /// # Errors
     /// The group rejects the member, or its coordinator is unavailable until the timeout.
-    pub async fn join(&mut self) -> Result<Vec<i32>, String> {
-        let protocol = |name: &str| JoinGroupProtocol {
-            name: name.to_owned(),
-            metadata: subscription(&[self.topic.as_str()]),
-        };
-        let mut request = JoinGroupRequest {
-            group_id: self.group.clone(),
-            session_timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
-            protocol_type: PROTOCOL_TYPE.to_owned(),
-            protocols: ASSIGNORS.map(protocol).to_vec(),
-            ..Default::default()
-        };
+    pub async fn join(&mut self) -> Result<Vec<i32>, ClientError> {
+        let timeouts = (SESSION_TIMEOUT.as_millis() as i32, REBALANCE_TIMEOUT.as_millis() as i32);
         loop {
-            request.member_id.clone_from(&self.member_id);
-            let (joined, error) = self.call(&request, |r: &JoinGroupResponse| r.error_code).await?;
-            if matches!(error, ErrorCode::None | ErrorCode::MemberIdRequired) {
-                self.member_id.clone_from(&joined.member_id);
-            }
+            let request = self.membership.join_request(&[&self.topic], &ASSIGNORS, timeouts);
+            let (joined, _) = self.call(&request, |r: &JoinGroupResponse| r.error_code).await?;
+            let error = self.membership.on_joined(&joined);
             if error == ErrorCode::MemberIdRequired {
                 continue;
             }
@@ -103,48 +84,30 @@ impl GroupMember {
     }
 
     /// The assigned partitions, or `None` if another rebalance has started.
-    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<Option<Vec<i32>>, String> {
-        self.generation = joined.generation_id;
+    async fn sync(&mut self, joined: JoinGroupResponse) -> Result<Option<Vec<i32>>, ClientError> {
         self.assigned_counts = None;
-        let mut assignments = Vec::new();
-        if joined.leader == self.member_id {
-            let mut members = joined.members;
-            members
-                .sort_by_key(|member| (member.group_instance_id.clone(), member.member_id.clone()));
-            let subscriptions: Vec<Vec<String>> =
-                members.iter().map(|one| topics_of(&one.metadata).unwrap_or_default()).collect();
-            let topics = subscriptions.iter().flatten().cloned().collect();
-            let counts = self.partition_counts(topics).await?;
-            let assignor = joined.protocol_name.as_deref().unwrap_or_default();
-            for (member, own) in members.into_iter().zip(assign(assignor, &subscriptions, &counts))
-            {
-                let (member_id, assignment) = (member.member_id, assignment(&own));
-                assignments.push(SyncGroupAssignment { member_id, assignment });
-            }
-            self.assigned_counts = Some(counts);
+        if self.membership.must_assign(&joined) {
+            let subscriptions = joined.members.iter().filter_map(|one| topics_of(&one.metadata));
+            let topics = subscriptions.flatten().collect();
+            self.assigned_counts = Some(self.partition_counts(topics).await?);
         }
-        let request = SyncGroupRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            group_instance_id: None,
-            protocol_type: Some(PROTOCOL_TYPE.to_owned()),
-            protocol_name: joined.protocol_name,
-            assignments,
-        };
+        let counts = self.assigned_counts.clone().unwrap_or_default();
+        let request = self.membership.sync_request(joined, &counts);
         let (synced, error) = self.call(&request, |r: &SyncGroupResponse| r.error_code).await?;
         if !self.is_accepted(error)? {
             return Ok(None);
         }
-        let mut assigned = partitions_of(&synced.assignment)
-            .ok_or_else(|| format!("group {}: the assignment is malformed", self.group))?;
+        let mut assigned = partitions_of(&synced.assignment).ok_or_else(|| {
+            ErrorKind::Malformed
+                .with(format!("group {}: the assignment is malformed", self.membership.group_id))
+        })?;
         Ok(Some(assigned.remove(&self.topic).unwrap_or_default()))
     }
 
     async fn partition_counts(
         &mut self,
         topics: BTreeSet<String>,
-    ) -> Result<BTreeMap<String, usize>, String> {
+    ) -> Result<BTreeMap<String, usize>, ClientError> {
         self.metadata_at = clock::now() + METADATA_INTERVAL;
         let metadata = self.cluster.metadata(Some(topics.into_iter().collect())).await?;
         let topics = metadata.topics.into_iter();
@@ -155,16 +118,11 @@ impl GroupMember {
     ///
     /// # Errors
     /// As `join`.
-    pub async fn heartbeat(&mut self) -> Result<(), String> {
-        if self.member_id.is_empty() || clock::now() < self.heartbeat_at {
+    pub async fn heartbeat(&mut self) -> Result<(), ClientError> {
+        if self.membership.member_id.is_empty() || clock::now() < self.heartbeat_at {
             return Ok(());
         }
-        let request = HeartbeatRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            group_instance_id: None,
-        };
+        let request = self.membership.heartbeat_request();
         let (_, error) = self.call(&request, |r: &HeartbeatResponse| r.error_code).await?;
         self.heartbeat_at = clock::now() + HEARTBEAT_INTERVAL;
         if self.is_accepted(error)?
@@ -181,13 +139,16 @@ impl GroupMember {
     ///
     /// # Errors
     /// As `join`.
-    pub async fn committed(&mut self, partitions: &[i32]) -> Result<BTreeMap<i32, i64>, String> {
+    pub async fn committed(
+        &mut self,
+        partitions: &[i32],
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let topics = Some(vec![OffsetFetchTopic {
             name: self.topic.clone(),
             partition_indexes: partitions.to_vec(),
             ..Default::default()
         }]);
-        let group_id = self.group.clone();
+        let group_id = self.membership.group_id.clone();
         let group = OffsetFetchGroup {
             group_id: group_id.clone(),
             topics: topics.clone(),
@@ -216,25 +177,9 @@ impl GroupMember {
     ///
     /// # Errors
     /// As `join`.
-    pub async fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<bool, String> {
-        let partition =
-            |(&partition_index, &committed_offset): (&i32, &i64)| OffsetCommitPartition {
-                partition_index,
-                committed_offset,
-                committed_metadata: Some(String::new()),
-                ..Default::default()
-            };
-        let request = OffsetCommitRequest {
-            group_id: self.group.clone(),
-            generation_id: self.generation,
-            member_id: self.member_id.clone(),
-            topics: vec![OffsetCommitTopic {
-                name: self.topic.clone(),
-                partitions: offsets.iter().map(partition).collect(),
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+    pub async fn commit(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<bool, ClientError> {
+        let offsets = offsets.iter().map(|(partition, offset)| (*partition, *offset)).collect();
+        let request = self.membership.commit_request([(self.topic.as_str(), offsets)].into());
         let error_of = |response: &OffsetCommitResponse| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             first_error(partitions.map(|result| result.error_code))
@@ -246,35 +191,37 @@ impl GroupMember {
     /// Leaves the group, so that the other members take over at once. If the request fails, the
     /// coordinator removes the member after the session timeout.
     pub async fn leave(&mut self) {
-        let member_id = std::mem::take(&mut self.member_id);
-        let Some(coordinator) = self.coordinator.take().filter(|_| !member_id.is_empty()) else {
-            return;
-        };
-        let members = vec![LeavingMember { member_id: member_id.clone(), ..Default::default() }];
-        let request = LeaveGroupRequest { group_id: self.group.clone(), member_id, members };
-        let _ = self.cluster.ask_at::<_, LeaveGroupResponse>(&coordinator, &request).await;
+        let request = self.membership.leave_request();
+        if let Some(address) = self.coordinator.take().filter(|_| !request.member_id.is_empty()) {
+            let _ = self.cluster.ask_at::<_, LeaveGroupResponse>(&address, &request).await;
+        }
     }
 
     /// Whether a request succeeded. An error that a rebalance resolves sets `must_join`.
-    fn is_accepted(&mut self, error: ErrorCode) -> Result<bool, String> {
-        match error {
-            ErrorCode::None => return Ok(true),
-            ErrorCode::UnknownMemberId => self.member_id.clear(),
-            ErrorCode::RebalanceInProgress | ErrorCode::IllegalGeneration => {}
-            error => return Err(self.failure(error)),
+    fn is_accepted(&mut self, error: ErrorCode) -> Result<bool, ClientError> {
+        if error == ErrorCode::None {
+            return Ok(true);
+        }
+        if !self.membership.must_rejoin_after(error) {
+            return Err(self.failure(error));
         }
         self.must_join = true;
         Ok(false)
     }
 
-    fn failure(&self, error: ErrorCode) -> String {
+    fn failure(&self, error: ErrorCode) -> ClientError {
         let remedy = match error {
             ErrorCode::InconsistentGroupProtocol => {
                 " The other members must be consumers that offer the range or roundrobin assignor."
             }
             _ => "",
         };
-        format!("group {}: {} ({}{remedy})", self.group, error.name(), error.meaning())
+        ErrorKind::Broker(error).with(format!(
+            "group {}: {} ({}{remedy})",
+            self.membership.group_id,
+            error.name(),
+            error.meaning()
+        ))
     }
 
     /// Sends a request to the coordinator. Retries transient failures until the timeout.
@@ -282,7 +229,7 @@ impl GroupMember {
         &mut self,
         request: &Q,
         error_of: impl Fn(&A) -> i16,
-    ) -> Result<(A, ErrorCode), String> {
+    ) -> Result<(A, ErrorCode), ClientError> {
         let timeout = self.cluster.settings().timeout();
         let mut deadline = None;
         loop {
@@ -293,7 +240,7 @@ impl GroupMember {
                 },
                 Ok(Err(error)) if error.is_retriable() => self.failure(error),
                 Ok(Err(error)) => return Err(self.failure(error)),
-                Err(why) => format!("group {}: {why}", self.group),
+                Err(why) => why.context(format_args!("group {}", self.membership.group_id)),
             };
             self.coordinator = None;
             if clock::now() >= *deadline.get_or_insert(clock::now() + timeout) {
@@ -307,10 +254,10 @@ impl GroupMember {
     async fn attempt<Q: Message, A: Message>(
         &mut self,
         request: &Q,
-    ) -> Result<Result<A, ErrorCode>, String> {
+    ) -> Result<Result<A, ErrorCode>, ClientError> {
         let address = match self.coordinator.clone() {
             Some(address) => address,
-            None => match self.cluster.look_up_coordinator(&self.group).await? {
+            None => match self.cluster.look_up_coordinator(&self.membership.group_id).await? {
                 Ok(address) => self.coordinator.insert(address).clone(),
                 Err(error) => return Ok(Err(error)),
             },

@@ -1,5 +1,6 @@
 //! Reaching somebody at an address: connected, with TLS if that is asked for, and what to do if not.
 
+use crate::error::{ClientError, ErrorKind};
 use runtime::names;
 use runtime::receive_buffer::ReceivePool;
 use runtime::socket::Socket;
@@ -12,7 +13,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::{Stream, describe_error};
+use transport::Stream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a TLS session receives at once.
@@ -25,8 +26,8 @@ const RECEIVE_CHUNK_BYTES: usize = 256 * 1024;
 pub(crate) async fn connect(
     address: &str,
     tls: Option<&Arc<ClientConfig>>,
-) -> Result<Stream, String> {
-    let resolved = names::resolve(address).await.map_err(|error| error.to_string())?;
+) -> Result<Stream, ClientError> {
+    let resolved = names::resolve(address).await?;
     connect_at(address, resolved, tls).await
 }
 
@@ -38,27 +39,30 @@ pub(crate) async fn connect_at(
     address: &str,
     resolved: Vec<SocketAddr>,
     tls: Option<&Arc<ClientConfig>>,
-) -> Result<Stream, String> {
+) -> Result<Stream, ClientError> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-    let mut last = "the host name resolves to no address".to_owned();
+    let mut last = ErrorKind::Network.with("the host name resolves to no address");
     for socket_address in resolved {
         let connecting = async {
-            let socket =
-                Socket::connect(socket_address).await.map_err(|error| error.to_string())?;
+            let socket = Socket::connect(socket_address).await?;
             let socket = Rc::new(socket);
             let Some(config) = tls else { return Ok(Stream::plain(socket)) };
-            let name = ServerName::try_from(host.clone()).map_err(|error| error.to_string())?;
+            let name = ServerName::try_from(host.clone())
+                .map_err(|error| ErrorKind::InvalidInput.with(error.to_string()))?;
             let session = ClientConnection::new(Arc::clone(config), name);
-            let session = session.map_err(|error| error.to_string())?;
+            let session = session.map_err(|error| ErrorKind::Tls.with(error.to_string()))?;
             let pool = Rc::new(RefCell::new(ReceivePool::new(RECEIVE_CHUNK_BYTES, 1)));
             let shaken = Stream::within_tls(socket, session.into(), pool).await;
-            shaken.map_err(|error| describe_error(&error))
+            shaken.map_err(ClientError::from)
         };
         match within(CONNECT_TIMEOUT, connecting).await {
             Some(Ok(stream)) => return Ok(stream),
             Some(Err(why)) => last = why,
-            None => last = format!("no response within {} s", CONNECT_TIMEOUT.as_secs()),
+            None => {
+                last = ErrorKind::TimedOut
+                    .with(format!("no response within {} s", CONNECT_TIMEOUT.as_secs()))
+            }
         }
     }
     Err(last)

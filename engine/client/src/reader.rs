@@ -3,6 +3,7 @@
 //! Open a [`TopicReader`], find offsets with `offsets`, `seek` each partition, then call `poll`.
 
 use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
 use crate::records::{ConsumedRecord, DECODED_BYTES_MAX, decode};
 use crate::routes::{BACKOFF, Routes};
 use crate::settings::Settings;
@@ -75,11 +76,11 @@ struct Position {
     offset: i64,
     /// The time of the first failure since the last successful fetch.
     failing_since: Option<Nanos>,
-    last_failure: Option<String>,
+    last_failure: Option<ClientError>,
 }
 
 /// The connection, the version of the request and the body of the response.
-type FetchOutcome = Result<(Connection, i16, SharedBytes), String>;
+type FetchOutcome = Result<(Connection, i16, SharedBytes), ClientError>;
 
 struct InFlight {
     offsets: BTreeMap<i32, i64>,
@@ -108,7 +109,7 @@ impl TopicReader {
         settings: &Settings,
         topic: &str,
         options: ReadOptions,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClientError> {
         let routes = Routes::open(bootstrap, settings, topic).await?;
         let (positions, in_flight) = (BTreeMap::new(), BTreeMap::new());
         Ok(Self { routes, options, positions, in_flight, turn: 0 })
@@ -130,7 +131,7 @@ impl TopicReader {
     ///
     /// # Errors
     /// As `open`.
-    pub async fn refresh(&mut self) -> Result<(), String> {
+    pub async fn refresh(&mut self) -> Result<(), ClientError> {
         self.routes.refresh().await
     }
 
@@ -159,7 +160,7 @@ impl TopicReader {
         &mut self,
         partitions: &[i32],
         spec: OffsetSpec,
-    ) -> Result<BTreeMap<i32, i64>, String> {
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         const LATEST: i64 = -1;
         const EARLIEST: i64 = -2;
         partitions.iter().try_for_each(|partition| self.routes.check(*partition))?;
@@ -179,7 +180,7 @@ impl TopicReader {
         &mut self,
         partitions: &[i32],
         timestamp: i64,
-    ) -> Result<BTreeMap<i32, i64>, String> {
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
         let timeout = self.routes.settings.timeout();
         let (mut found, mut deadline) = (BTreeMap::new(), None);
         loop {
@@ -188,7 +189,12 @@ impl TopicReader {
             for &partition in partitions.iter().filter(|index| !found.contains_key(*index)) {
                 match self.routes.leader(partition) {
                     Some(leader) => by_leader.entry(leader.to_owned()).or_default().push(partition),
-                    None => failure = Some(format!("{} has no leader", self.name(partition))),
+                    None => {
+                        failure = Some(
+                            ErrorKind::Unavailable
+                                .with(format!("{} has no leader", self.name(partition))),
+                        )
+                    }
                 }
             }
             for (leader, partitions) in by_leader {
@@ -212,7 +218,7 @@ impl TopicReader {
         partitions: &[i32],
         timestamp: i64,
         found: &mut BTreeMap<i32, i64>,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<ClientError>, ClientError> {
         let wanted = |&partition_index: &i32| ListOffsetsPartition {
             partition_index,
             timestamp,
@@ -234,9 +240,10 @@ impl TopicReader {
         };
         let response: ListOffsetsResponse = match connection.ask(&request).await {
             Ok(response) => response,
-            Err(why) => return Ok(Some(format!("broker {leader}: {why}"))),
+            Err(why) => return Ok(Some(why.context(format_args!("broker {leader}")))),
         };
-        let mut failure = format!("broker {leader} omitted a partition from its response");
+        let mut failure = ErrorKind::Malformed
+            .with(format!("broker {leader} omitted a partition from its response"));
         for result in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let error = ErrorCode::from_code(result.error_code);
             if error == ErrorCode::None {
@@ -258,7 +265,7 @@ impl TopicReader {
     ///
     /// # Errors
     /// Access is denied, a batch is corrupt, or a partition is unavailable until the timeout.
-    pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, String> {
+    pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, ClientError> {
         self.find_missing_leaders().await?;
         self.turn = self.turn.wrapping_add(1);
         self.send_fetches();
@@ -292,7 +299,7 @@ impl TopicReader {
         }
     }
 
-    async fn find_missing_leaders(&mut self) -> Result<(), String> {
+    async fn find_missing_leaders(&mut self) -> Result<(), ClientError> {
         let is_missing = |partition: &i32| self.routes.leader(*partition).is_none();
         let missing: Vec<i32> = self.positions.keys().copied().filter(is_missing).collect();
         let timeout = self.routes.settings.timeout();
@@ -300,8 +307,9 @@ impl TopicReader {
             let name = self.name(partition);
             let position = self.positions.get_mut(&partition).expect("listed above");
             if clock::now() >= *position.failing_since.get_or_insert_with(clock::now) + timeout {
-                let why = position.last_failure.as_deref().unwrap_or("it has no leader");
-                return Err(format!("{name} was unavailable for {timeout:?}: {why}"));
+                let why = position.last_failure.clone();
+                let why = why.unwrap_or_else(|| ErrorKind::Unavailable.with("it has no leader"));
+                return Err(why.context(format_args!("{name} was unavailable for {timeout:?}")));
             }
         }
         if !missing.is_empty()
@@ -342,10 +350,12 @@ impl TopicReader {
         requested: &BTreeMap<i32, i64>,
         version: i16,
         body: &[u8],
-    ) -> Result<Vec<PartitionRecords>, String> {
+    ) -> Result<Vec<PartitionRecords>, ClientError> {
         let mut parts = Vec::new();
         let error = fetch::read_response(Reader::new(body), version, |part| parts.push(part))
-            .map_err(|error| format!("malformed Fetch response: {error}"))?;
+            .map_err(|error| {
+                ErrorKind::Malformed.with(format!("malformed Fetch response: {error}"))
+            })?;
         if error != ErrorCode::None {
             let why = connection.refusal("Read", &format!("topic {}", self.routes.topic), error);
             requested.keys().for_each(|partition| self.on_failure(*partition, &why));
@@ -382,11 +392,12 @@ impl TopicReader {
         part: Fetched<'_>,
         offset: i64,
         budget: &mut usize,
-    ) -> Result<PartitionRecords, String> {
+    ) -> Result<PartitionRecords, ClientError> {
         let (records, next_offset) = decode(part.records, offset, part.aborted.collect(), budget)
             .map_err(|error| {
             let name = self.name(part.partition);
-            format!("cannot read {name} at offset {offset}: {}", error.meaning())
+            ErrorKind::Malformed
+                .with(format!("cannot read {name} at offset {offset}: {}", error.meaning()))
         })?;
         let is_out_of_range = part.error == ErrorCode::OffsetOutOfRange;
         let end_offset = match (is_out_of_range, self.options.read_committed) {
@@ -398,11 +409,11 @@ impl TopicReader {
         Ok(PartitionRecords { partition, records, next_offset, end_offset, is_out_of_range })
     }
 
-    fn on_failure(&mut self, partition: i32, why: &str) {
+    fn on_failure(&mut self, partition: i32, why: &ClientError) {
         self.routes.forget_leader(partition);
         if let Some(position) = self.positions.get_mut(&partition) {
             position.failing_since.get_or_insert_with(clock::now);
-            position.last_failure = Some(why.to_owned());
+            position.last_failure = Some(why.clone());
         }
     }
 

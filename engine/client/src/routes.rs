@@ -1,6 +1,7 @@
 //! The leaders of one topic's partitions and the idle connections to them.
 
 use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
 use crate::leaders::current_leaders;
 use crate::settings::Settings;
 use runtime::clock::{self, Nanos};
@@ -30,7 +31,7 @@ impl Routes {
         bootstrap: &str,
         settings: &Settings,
         topic: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClientError> {
         let mut routes = Self {
             topic: topic.to_owned(),
             settings: settings.clone(),
@@ -45,7 +46,7 @@ impl Routes {
         Ok(routes)
     }
 
-    pub(crate) async fn refresh(&mut self) -> Result<(), String> {
+    pub(crate) async fn refresh(&mut self) -> Result<(), ClientError> {
         let servers: Vec<&str> =
             [&self.bootstrap].into_iter().chain(&self.brokers).map(String::as_str).collect();
         let topics = std::slice::from_ref(&self.topic);
@@ -75,26 +76,28 @@ impl Routes {
     }
 
     /// Fails if the topic has no such partition.
-    pub(crate) fn check(&self, partition: i32) -> Result<(), String> {
+    pub(crate) fn check(&self, partition: i32) -> Result<(), ClientError> {
         if self.leaders.contains_key(&partition) {
             return Ok(());
         }
         let (topic, last) = (&self.topic, self.leaders.len().saturating_sub(1));
-        Err(format!("topic {topic} has no partition {partition}; its partitions are 0 to {last}"))
+        Err(ErrorKind::InvalidInput.with(format!(
+            "topic {topic} has no partition {partition}; its partitions are 0 to {last}"
+        )))
     }
 
     /// Takes the idle connection to a broker or opens one. The future does not borrow `self`.
     pub(crate) fn connect(
         &mut self,
         address: &str,
-    ) -> impl Future<Output = Result<Connection, String>> + use<> {
+    ) -> impl Future<Output = Result<Connection, ClientError>> + use<> {
         let idle = self.idle.remove(address).filter(|idle| !idle.is_due_for_renewal());
         let (address, settings) = (address.to_owned(), self.settings.clone());
         async move {
             match idle {
                 Some(connection) => Ok(connection),
                 None => Connection::open(&address, &settings).await.map_err(|why| {
-                    format!("{why}; the cluster advertises this address for a partition leader")
+                    why.followed_by("; the cluster advertises this address for a partition leader")
                 }),
             }
         }

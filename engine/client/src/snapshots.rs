@@ -1,6 +1,7 @@
 //! A snapshot of the metadata log, fetched from the controller that leads (KIP-630).
 
 use crate::Connection;
+use crate::error::ClientError;
 use model::{ErrorCode, TopicId};
 use wire::messages::{
     FetchSnapshotPartition, FetchSnapshotRequest, FetchSnapshotResponse, FetchSnapshotTopic,
@@ -30,7 +31,7 @@ pub async fn fetch_snapshot(
     connection: &mut Connection,
     who: Fetcher<'_>,
     id: &SnapshotId,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, ClientError> {
     let mut bytes = Vec::new();
     loop {
         let partition = FetchSnapshotPartition {
@@ -54,8 +55,8 @@ pub async fn fetch_snapshot(
         let found =
             found.filter(|found| found.error_code == 0 && !found.unaligned_records.is_empty());
         let found = found.ok_or_else(|| {
-            let error = ErrorCode::from_code(error).name();
-            format!("fetching the metadata snapshot failed: {error}")
+            ClientError::from(ErrorCode::from_code(error))
+                .context("fetching the metadata snapshot failed")
         })?;
         bytes.extend_from_slice(&found.unaligned_records);
         if bytes.len() as i64 >= found.size {

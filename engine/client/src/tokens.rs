@@ -1,8 +1,8 @@
 //! Tokens for OAUTHBEARER: unsecured ones made here, for trials; read from a file; or fetched by client credentials.
 
 use crate::identity_provider::{
-    TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, inherited_settings, is_untrusted,
-    read_file, tls_settings, with_jaas_remedy,
+    TRUSTSTORE_SETTINGS, check_allowed, file_of, has_truststore, inherited_settings, read_file,
+    tls_settings, with_jaas_remedy,
 };
 use crate::token_cache::{Issued, TokenCache};
 use auth::jaas::Login;
@@ -160,7 +160,7 @@ impl Source {
             }
             Self::Endpoint { url, request, tls, system_trust } => {
                 let mut response = request.clone().send(Some(Arc::clone(tls))).await;
-                if response.as_ref().is_err_and(|why| is_untrusted(why))
+                if response.as_ref().is_err_and(|failure| failure.is_untrusted)
                     && let Some(Ok(tls)) = system_trust.as_ref().map(client_config)
                 {
                     response = request.clone().send(Some(tls)).await;

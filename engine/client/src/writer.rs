@@ -1,6 +1,7 @@
 //! Writes records to one topic of any Kafka cluster, and reports each record that fails.
 
 use crate::connection::Connection;
+use crate::error::{ClientError, ErrorKind};
 use crate::partitioner::partition_of_key;
 use crate::records::Header;
 use crate::routes::{BACKOFF, Routes};
@@ -75,7 +76,7 @@ pub struct WriteFailures {
     /// The records that were rejected for their own content, each with the reason.
     pub rejected: Vec<(usize, String)>,
     /// Why the writer stopped, if it did. It must not be used afterwards.
-    pub stopped: Option<String>,
+    pub stopped: Option<ClientError>,
     /// The records that were left when it stopped, in order. Some may have been written.
     pub unacknowledged: Vec<usize>,
 }
@@ -124,7 +125,7 @@ impl TopicWriter {
         topic: &str,
         acks: Acks,
         compression: Compression,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClientError> {
         Ok(Self {
             routes: Routes::open(bootstrap, settings, topic).await?,
             acks,
@@ -141,7 +142,7 @@ impl TopicWriter {
     ///
     /// # Errors
     /// It does not.
-    pub fn check_partition(&self, partition: i32) -> Result<(), String> {
+    pub fn check_partition(&self, partition: i32) -> Result<(), ClientError> {
         self.routes.check(partition)
     }
 
@@ -184,7 +185,7 @@ impl TopicWriter {
             };
             match self.routes.check(partition) {
                 Ok(()) => self.queues.entry(partition).or_default().waiting.push_back(index),
-                Err(why) => failures.rejected.push((index, why)),
+                Err(why) => failures.rejected.push((index, why.into())),
             }
         }
     }
@@ -197,12 +198,12 @@ impl TopicWriter {
         &mut self,
         records: &[NewRecord],
         rejected: &mut Vec<(usize, String)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
         let timeout = self.routes.settings.timeout();
         let mut deadline = None;
         while let before @ 1.. = self.waiting() {
             if rejected.len() >= REJECTIONS_MAX {
-                return Err("too many records were rejected".to_owned());
+                return Err(ErrorKind::InvalidInput.with("too many records were rejected"));
             }
             let transient = match self.init_producer().await? {
                 None => self.send_batches(records, rejected).await?,
@@ -213,7 +214,7 @@ impl TopicWriter {
             }
             if let Some(why) = transient {
                 if clock::now() >= *deadline.get_or_insert(clock::now() + timeout) {
-                    return Err(format!("timed out after {timeout:?}: {why}"));
+                    return Err(why.context(format_args!("timed out after {timeout:?}")));
                 }
                 timer::sleep(BACKOFF).await;
                 // If this fails, the next attempt reports the unreachable leader.
@@ -224,13 +225,16 @@ impl TopicWriter {
     }
 
     /// Obtains a producer id if one is needed. Returns a transient failure as `Ok(Some(..))`.
-    async fn init_producer(&mut self) -> Result<Option<String>, String> {
+    async fn init_producer(&mut self) -> Result<Option<ClientError>, ClientError> {
         if !self.is_idempotent || self.producer.is_some() {
             return Ok(None);
         }
         let mut queues = self.queues.iter().filter(|(_, queue)| !queue.waiting.is_empty());
         let Some(leader) = queues.find_map(|(partition, _)| self.routes.leader(*partition)) else {
-            return Ok(Some(format!("a partition of topic {} has no leader", self.routes.topic)));
+            return Ok(Some(
+                ErrorKind::Unavailable
+                    .with(format!("a partition of topic {} has no leader", self.routes.topic)),
+            ));
         };
         let leader = leader.to_owned();
         let connecting = self.routes.connect(&leader);
@@ -238,7 +242,7 @@ impl TopicWriter {
             let mut connection = connecting.await?;
             let request = InitProducerIdRequest::default();
             let response: InitProducerIdResponse = connection.ask(&request).await?;
-            Ok::<_, String>((connection, response))
+            Ok::<_, ClientError>((connection, response))
         };
         let (connection, response) = match exchange.await {
             Ok(exchanged) => exchanged,
@@ -253,7 +257,7 @@ impl TopicWriter {
             // Kafka before 2.8 has a separate ACL for this. Produce reports a missing Write ACL.
             ErrorCode::ClusterAuthorizationFailed => self.is_idempotent = false,
             error => {
-                let why = format!("cannot obtain a producer id: {}", error.name());
+                let why = ClientError::from(error).context("cannot obtain a producer id");
                 return if error.is_retriable() { Ok(Some(why)) } else { Err(why) };
             }
         }
@@ -266,13 +270,16 @@ impl TopicWriter {
         &mut self,
         records: &[NewRecord],
         rejected: &mut Vec<(usize, String)>,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<ClientError>, ClientError> {
         let (topic, acks) = (self.routes.topic.clone(), self.acks);
         let mut outcome = Ok(None);
         let mut by_leader: BTreeMap<String, Vec<(i32, &[u8])>> = BTreeMap::new();
         for (&partition, queue) in self.queues.iter_mut().filter(|(_, q)| !q.waiting.is_empty()) {
             let Some(leader) = self.routes.leader(partition) else {
-                outcome = Ok(Some(format!("partition {topic}-{partition} has no leader")));
+                outcome = Ok(Some(
+                    ErrorKind::Unavailable
+                        .with(format!("partition {topic}-{partition} has no leader")),
+                ));
                 continue;
             };
             queue.sequence = queue.sequence.or(self.producer.map(|producer| (producer, 0)));
@@ -318,9 +325,9 @@ impl TopicWriter {
         &mut self,
         partition: i32,
         error: ErrorCode,
-        describe: impl Fn() -> String,
+        describe: impl Fn() -> ClientError,
         rejected: &mut Vec<(usize, String)>,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<ClientError>, ClientError> {
         let Some(queue) = self.queues.get_mut(&partition) else { return Ok(None) };
         let Some(batch) = queue.batch.take() else { return Ok(None) };
         match error {
@@ -337,7 +344,8 @@ impl TopicWriter {
             | ErrorCode::InvalidTimestamp => {
                 queue.records_max = Some(batch.records.div_ceil(2));
                 if batch.records == 1 {
-                    rejected.extend(queue.waiting.pop_front().map(|index| (index, describe())));
+                    rejected
+                        .extend(queue.waiting.pop_front().map(|index| (index, describe().into())));
                 }
             }
             // The broker has expired the state of an idle producer, or the topic was recreated.
@@ -394,7 +402,7 @@ async fn send(
     topic: &str,
     acks: Acks,
     batches: &[(i32, &[u8])],
-) -> Result<(Connection, Vec<(i32, ErrorCode)>), String> {
+) -> Result<(Connection, Vec<(i32, ErrorCode)>), ClientError> {
     connection.await_throttle_end().await;
     let version = connection.version(ApiKey::Produce, PRODUCE_BY_NAME)?;
     let timeout = settings.timeout();
@@ -414,19 +422,23 @@ async fn send(
         }
     } else {
         let sent = within(timeout, connection.send(ApiKey::Produce, version, encode)).await;
-        sent.ok_or("the leader does not read the Produce request")??;
+        sent.ok_or_else(|| {
+            ErrorKind::TimedOut.with("the leader does not read the Produce request")
+        })??;
         let body = connection.response(ApiKey::Produce, version, timeout).await?;
         let throttle_time_ms =
             produce::read_response(Reader::new(&body), version, |_, partition, error, _| {
                 errors.entry(partition).and_modify(|known| *known = error);
             })
-            .map_err(|error| format!("malformed Produce response: {error}"))?;
+            .map_err(|error| {
+                ErrorKind::Malformed.with(format!("malformed Produce response: {error}"))
+            })?;
         connection.throttle(throttle_time_ms);
     }
     Ok((connection, errors.into_iter().collect()))
 }
 
-async fn round_trip(connection: &mut Connection) -> Result<(), String> {
+async fn round_trip(connection: &mut Connection) -> Result<(), ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: "weir".to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),

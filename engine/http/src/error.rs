@@ -37,6 +37,33 @@ pub enum ConnectError {
     Proxy(String, String),
 }
 
+/// The failure of a whole request, after its retries and redirects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RequestFailure {
+    /// The cause and its remedy.
+    pub message: String,
+    /// The truststore lacks the server's CA.
+    pub is_untrusted: bool,
+}
+
+impl From<String> for RequestFailure {
+    fn from(message: String) -> Self {
+        Self { message, is_untrusted: false }
+    }
+}
+
+impl From<RequestFailure> for String {
+    fn from(failure: RequestFailure) -> Self {
+        failure.message
+    }
+}
+
+impl Error {
+    pub(crate) fn is_untrusted(&self) -> bool {
+        matches!(self, Self::Connect(_, ConnectError::Handshake(error)) if transport::is_untrusted(error))
+    }
+}
+
 impl ConnectError {
     /// Whether the handshake failed as it does on a port without TLS.
     #[must_use]

@@ -17,6 +17,6 @@ pub mod server;
 mod tests;
 mod url;
 
-pub use error::{ConnectError, Error};
+pub use error::{ConnectError, Error, RequestFailure};
 pub use request::{HttpRequest, http_get};
 pub use url::{Url, basic, percent_encoded};

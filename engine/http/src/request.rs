@@ -2,6 +2,7 @@
 //! registries and identity providers.
 
 use crate::client::{Client, Request};
+use crate::error::RequestFailure;
 use crate::error::{ConnectError, Error};
 use crate::proxy::Proxies;
 use crate::url::{Url, percent_encoded};
@@ -149,7 +150,7 @@ impl HttpRequest {
     /// # Errors
     /// As `send`.
     pub async fn send_with_system_trust(self) -> Result<String, String> {
-        Self { trust_remedy: SYSTEM_TRUST_REMEDY, ..self }.send(None).await
+        Self { trust_remedy: SYSTEM_TRUST_REMEDY, ..self }.send(None).await.map_err(String::from)
     }
 
     /// Sends the request and returns the body of the response. For https it uses `tls`, or else the
@@ -157,7 +158,7 @@ impl HttpRequest {
     ///
     /// # Errors
     /// The server is unreachable, too slow, or responds with an error.
-    pub async fn send(mut self, tls: Option<Arc<ClientConfig>>) -> Result<String, String> {
+    pub async fn send(mut self, tls: Option<Arc<ClientConfig>>) -> Result<String, RequestFailure> {
         let until = clock::now() + self.timeout;
         let (mut retries, mut redirects) = (0, 0);
         loop {
@@ -167,24 +168,33 @@ impl HttpRequest {
                 Ok(Response { status: status @ (301..=303 | 307 | 308), location, .. }) => {
                     redirects += 1;
                     if redirects > REDIRECTS_MAX {
-                        return Err(format!(
+                        return Err(RequestFailure::from(format!(
                             "the server redirects more than {REDIRECTS_MAX} times"
-                        ));
+                        )));
                     }
-                    self.follow(status, &location.ok_or("a redirect has no Location header")?)?;
+                    self.follow(
+                        status,
+                        &location.ok_or("a redirect has no Location header".to_owned())?,
+                    )?;
                     continue;
                 }
                 Ok(response) if matches!(response.status, 408 | 429 | 500 | 502..=504) => {
                     (self.describe(&response), response.retry_after)
                 }
-                Ok(response) => return Err(self.describe(&response)),
+                Ok(response) => return Err(self.describe(&response).into()),
                 Err(error) if is_interrupted(&error) => (self.describe_error(error), None),
-                Err(error) => return Err(self.describe_error(error)),
+                Err(error) => {
+                    let is_untrusted = error.is_untrusted();
+                    return Err(RequestFailure {
+                        message: self.describe_error(error),
+                        is_untrusted,
+                    });
+                }
             };
             let pause = retry_after.unwrap_or_default().max(BACKOFF_FIRST * (1 << retries));
             retries += 1;
             if retries > self.retries_max || clock::now() + pause >= until {
-                return Err(why);
+                return Err(why.into());
             }
             timer::sleep(pause).await;
         }

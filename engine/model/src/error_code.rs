@@ -177,6 +177,18 @@ impl ErrorCode {
         Self::ALL.iter().copied().find(|e| e.code() == code).unwrap_or(Self::UnknownServerError)
     }
 
+    /// Whether an ACL denied the request.
+    #[must_use]
+    pub fn is_authorization_failure(self) -> bool {
+        matches!(
+            self,
+            Self::TopicAuthorizationFailed
+                | Self::GroupAuthorizationFailed
+                | Self::ClusterAuthorizationFailed
+                | Self::TransactionalIdAuthorizationFailed
+        )
+    }
+
     /// Kafka's spelling, as `OFFSET_OUT_OF_RANGE`.
     #[must_use]
     pub fn name(self) -> String {

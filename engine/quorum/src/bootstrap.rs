@@ -6,6 +6,7 @@
 
 use crate::discovery::{Found, Survey, ask, survey};
 use crate::election_state;
+use crate::error::QuorumError;
 use crate::files::LOG_DIR;
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, keys};
@@ -23,7 +24,7 @@ const DNS_SETTLES_MS: u64 = 8_000;
 ///
 /// # Errors
 /// It cannot be one, or the disk's.
-pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
+pub(crate) async fn form(node: &Rc<Node>) -> Result<(), QuorumError> {
     if node.cluster_id().is_empty() {
         let Some((cluster_id, voters)) = find(node).await? else { return Ok(()) };
         check_id(node, &cluster_id)?;
@@ -52,18 +53,18 @@ pub(crate) async fn form(node: &Rc<Node>) -> Result<(), String> {
     Ok(())
 }
 
-fn check_id(node: &Node, id: &str) -> Result<(), String> {
+fn check_id(node: &Node, id: &str) -> Result<(), QuorumError> {
     match &node.settings.required_cluster_id {
-        Some(required) if required != id => Err(format!(
+        Some(required) if required != id => Err(QuorumError::Configuration(format!(
             "the quorum belongs to cluster {id}, but weir.cluster.id (CLUSTER_ID) is {required}; \
              give all nodes the id {id}, or use empty directories"
-        )),
+        ))),
         _ => Ok(()),
     }
 }
 
 /// Finds the cluster's id, and who votes; `None`: this controller is to stop.
-async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+async fn find(node: &Rc<Node>) -> Result<Option<(String, Vec<VoterAt>)>, QuorumError> {
     if node.settings.servers.is_empty() {
         return begin(node, vec![node.me()]).map(Some);
     }
@@ -116,7 +117,7 @@ fn decide(
     node: &Node,
     found: &[Found],
     is_complete: bool,
-) -> Result<Option<(String, Vec<VoterAt>)>, String> {
+) -> Result<Option<(String, Vec<VoterAt>)>, QuorumError> {
     let me = node.me();
     let mut clusters = found.iter().filter(|told| !told.cluster_id.is_empty());
     let is_own = |told: &&Found| node.settings.member_of.iter().all(|own| *own == told.cluster_id);
@@ -127,31 +128,33 @@ fn decide(
         return Ok(None);
     }
     if let Some(other) = clusters.next() {
-        return Err(format!(
+        return Err(QuorumError::Configuration(format!(
             "log.dirs has records of another cluster than the controllers' cluster {}; configure \
              the right controllers, or use an empty directory",
             other.cluster_id
-        ));
+        )));
     }
     let mut voters: Vec<VoterAt> = found.iter().flat_map(|told| told.voters.clone()).collect();
     voters.sort();
     let ids: Vec<i32> = voters.iter().map(|voter| voter.id).collect();
     if ids.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(format!("the controllers have node.id={ids:?}; each needs a unique id"));
+        return Err(QuorumError::Configuration(format!(
+            "the controllers have node.id={ids:?}; each needs a unique id"
+        )));
     }
     if let Some(named) = &node.settings.ids
         && !named.iter().all(|id| ids.contains(id))
     {
-        return Err(format!(
+        return Err(QuorumError::Configuration(format!(
             "controller.quorum.voters lists {named:?}, but the discovered controllers are {ids:?}"
-        ));
+        )));
     }
     if !ids.contains(&me.id) {
-        return Err(format!(
+        return Err(QuorumError::Configuration(format!(
             "the configured controllers {ids:?} do not include this one, node.id={}; add it to \
              the list",
             me.id
-        ));
+        )));
     }
     let is_first = ids[0] == me.id;
     node.founders.replace(ids);
@@ -159,16 +162,16 @@ fn decide(
 }
 
 /// A new cluster, of these voters.
-fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), String> {
+fn begin(node: &Node, voters: Vec<VoterAt>) -> Result<(String, Vec<VoterAt>), QuorumError> {
     let Some(before) = &node.settings.member_of else {
         return Ok((node.settings.new_cluster_id.clone(), voters));
     };
-    Err(format!(
+    Err(QuorumError::Configuration(format!(
         "log.dirs has records of cluster {before}, and neither {} nor another controller has its \
          metadata; restore {LOG_DIR} in metadata.log.dir, or add a controller that has it to \
          controller.quorum.bootstrap.servers; nothing was changed",
         node.settings.dir.display()
-    ))
+    )))
 }
 
 /// A controller that names no other one begins a second cluster once its disk is replaced.

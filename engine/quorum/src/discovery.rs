@@ -2,6 +2,7 @@
 
 use crate::node::{self, Node};
 use crate::voters::VoterAt;
+use client::{ClientError, ErrorKind};
 use client::{Connection, Settings, within};
 use model::TopicId;
 use runtime::names;
@@ -61,12 +62,14 @@ pub(crate) async fn ask(own: &node::Settings, server: &str) -> Option<Found> {
     within(PATIENCE, ask).await?.ok()
 }
 
-async fn describe(mut connection: Connection) -> Result<Found, String> {
+async fn describe(mut connection: Connection) -> Result<Found, ClientError> {
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let cluster: DescribeClusterResponse = connection.ask(&asked).await?;
     if cluster.error_code != 0 {
         let why = cluster.error_message.unwrap_or_default();
-        return Err(format!("DescribeCluster for controllers failed: {why}"));
+        return Err(
+            ErrorKind::WrongNode.with(format!("DescribeCluster for controllers failed: {why}"))
+        );
     }
     // Of a controller of Apache Kafka only the one that leads answers this.
     let asked = DescribeQuorumRequest::of_metadata();
@@ -138,7 +141,7 @@ pub(crate) async fn survey(node: &Node) -> Survey {
         survey.may_grow |= is_service;
         let failed: Vec<_> = failures.iter().map(|(address, _)| *address).collect();
         if !has_responded(&addresses, &failed, is_service) {
-            let causes: Vec<_> = failures.into_iter().map(|(_, why)| why).collect();
+            let causes: Vec<_> = failures.into_iter().map(|(_, why)| why.to_string()).collect();
             survey.missing.push(format!("{server} ({})", causes.join("; ")));
         }
     }
@@ -155,10 +158,10 @@ fn has_responded(addresses: &[SocketAddr], failed: &[SocketAddr], is_service: bo
         .any(|one| if is_service { is_family_complete(one) } else { !failed.contains(one) })
 }
 
-async fn ask_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, String> {
+async fn ask_at(node: &Node, server: &str, address: SocketAddr) -> Result<Found, ClientError> {
     let ask =
         async { describe(Connection::open_at(server, address, &settings(node)).await?).await };
-    let timed_out = || Err(format!("{address} does not respond"));
+    let timed_out = || Err(ErrorKind::TimedOut.with(format!("{address} does not respond")));
     within(PATIENCE, ask).await.unwrap_or_else(timed_out)
 }
 

@@ -1,7 +1,8 @@
 //! Persists the in-memory metadata log and the Raft election state.
 
 use crate::election_state;
-use crate::files::{DiskError, Files};
+use crate::error::QuorumError;
+use crate::files::Files;
 use crate::node::Node;
 use crate::{reserve, snapshots};
 use raft::Voter;
@@ -21,11 +22,14 @@ const LOOK_FOR_SPACE_EVERY: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The disk refused it for another reason: nothing is known of what was written.
-async fn once_there_is_space(node: &Node, error: DiskError) -> Result<(), String> {
-    if !error.may_pass {
-        return Err(error.why);
+async fn once_there_is_space(node: &Node, error: QuorumError) -> Result<(), QuorumError> {
+    if !error.is_retriable() {
+        return Err(error);
     }
-    node.warn(&format!("The controller is waiting for free disk space. error={:?}", error.why));
+    node.warn(&format!(
+        "The controller is waiting for free disk space. error={:?}",
+        error.to_string()
+    ));
     timer::sleep(LOOK_FOR_SPACE_EVERY).await;
     Ok(())
 }
@@ -76,7 +80,7 @@ pub(crate) async fn write_log(node: Rc<Node>, mut files: Files) {
 }
 
 /// Repairs the files from the log in memory, which was verified when it was read or received.
-async fn scrub(node: &Node, files: &mut Files) -> Result<(), String> {
+async fn scrub(node: &Node, files: &mut Files) -> Result<(), QuorumError> {
     let (snapshot, bytes) = {
         let log = node.log.borrow();
         if !files.has(log.begin().offset, log.same()) || log.same() != log.bytes().len() {
@@ -94,10 +98,10 @@ async fn scrub(node: &Node, files: &mut Files) -> Result<(), String> {
                 ));
             }
         }
-        Err(error) if error.may_pass => {
-            node.warn(&format!("Failed to scrub the metadata log. error={:?}", error.why));
+        Err(error) if error.is_retriable() => {
+            node.warn(&format!("Failed to scrub the metadata log. error={:?}", error.to_string()));
         }
-        Err(error) => return Err(error.why),
+        Err(error) => return Err(error),
     }
     Ok(())
 }

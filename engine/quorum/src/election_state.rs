@@ -1,6 +1,6 @@
 //! The file in which a controller persists its identity, the voters and its Raft election state.
 
-use crate::files::{DiskError, failed};
+use crate::error::{QuorumError, file_error};
 use crate::reserve;
 use crate::voters::{VoterAt, as_text, key};
 use model::{TopicId, crc32c};
@@ -96,17 +96,17 @@ pub(crate) enum Read {
 ///
 /// # Errors
 /// The file cannot be read, or is another node's.
-pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
+pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, QuorumError> {
     match read_any(dir).await? {
         // A controller that has never joined a cluster has made no promise under its old id.
         Read::Known(read) if read.node_id != node_id && read.cluster_id.is_empty() => {
             Ok(Read::Known(NodeIdentity { node_id, ..read }))
         }
-        Read::Known(read) if read.node_id != node_id => Err(format!(
+        Read::Known(read) if read.node_id != node_id => Err(QuorumError::Configuration(format!(
             "{}: the file belongs to the controller with node.id={}, not {node_id}",
             path_in(dir).display(),
             read.node_id
-        )),
+        ))),
         read => Ok(read),
     }
 }
@@ -115,12 +115,12 @@ pub(crate) async fn read(dir: &Path, node_id: i32) -> Result<Read, String> {
 ///
 /// # Errors
 /// The file cannot be read.
-pub(crate) async fn read_any(dir: &Path) -> Result<Read, String> {
+pub(crate) async fn read_any(dir: &Path) -> Result<Read, QuorumError> {
     let path = path_in(dir);
     let bytes = match fs::read(&path).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Read::Nothing),
-        Err(error) => return Err(format!("{}: read failed: {error}", path.display())),
+        Err(error) => return Err(file_error(&path, "read", &error)),
     };
     let damaged = |why| {
         let why = format!("{}: the file is corrupt: {why}", path.display());
@@ -151,11 +151,11 @@ fn decode(bytes: &[u8]) -> Result<NodeIdentity, String> {
 ///
 /// # Errors
 /// The disk's.
-pub(crate) async fn write(dir: &Path, identity: &NodeIdentity) -> Result<(), DiskError> {
+pub(crate) async fn write(dir: &Path, identity: &NodeIdentity) -> Result<(), QuorumError> {
     let path = path_in(dir);
     let (log_dir, text) = (dir.join(crate::files::LOG_DIR), encode(identity));
     let put = reserve::write(&log_dir, async || fs::replace(&path, text.as_bytes()).await).await;
-    put.map_err(|error| failed(&path, "write", &error))
+    put.map_err(|error| file_error(&path, "write", &error))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Serves Fetch and FetchSnapshot for the metadata log to controllers and brokers (KIP-595,
 //! KIP-630).
 
+use crate::error::QuorumError;
 use crate::files::check_snapshot;
 use crate::log::Snapshot;
 use crate::node::{Node, Seen};
@@ -225,7 +226,7 @@ pub(crate) async fn fetch_snapshot(
     connection: &mut Connection,
     leader_epoch: i32,
     id: &SnapshotId,
-) -> Result<Snapshot, String> {
+) -> Result<Snapshot, QuorumError> {
     let cluster_id = node.cluster_id();
     let who = Fetcher {
         replica_id: node.settings.node_id,
@@ -234,6 +235,6 @@ pub(crate) async fn fetch_snapshot(
         leader_epoch,
     };
     let bytes = client::fetch_snapshot(connection, who, id).await?;
-    check_snapshot(&bytes)?;
+    check_snapshot(&bytes).map_err(QuorumError::Corrupt)?;
     Snapshot::new(LogEnd { epoch: id.epoch, offset: id.end_offset }, bytes)
 }

@@ -3,6 +3,7 @@
 //! starts after offset 0.
 
 use crate::corruption;
+use crate::error::{QuorumError, file_error};
 use crate::log::{Log, Snapshot};
 use crate::reserve;
 use model::RecordBatch;
@@ -29,29 +30,11 @@ pub(crate) struct Files {
     _lock: File,
 }
 
-/// A failed disk operation on the metadata log.
-pub(crate) struct DiskError {
-    pub(crate) why: String,
-    /// It can be tried again: the disk was full, or too many files were open.
-    pub(crate) may_pass: bool,
-}
-
-impl From<DiskError> for String {
-    fn from(error: DiskError) -> Self {
-        error.why
-    }
-}
-
-pub(crate) fn failed(path: &Path, what: &str, error: &io::Error) -> DiskError {
-    let why = format!("{}: {what} failed: {error}", path.display());
-    DiskError { why, may_pass: fs::may_pass(error) }
-}
-
 /// Makes a directory that lasts: its name, and that of the one it is in, may be new.
-async fn make_dir(dir: &Path) -> Result<(), DiskError> {
-    fs::create_dir_all(dir).map_err(|error| failed(dir, "mkdir", &error))?;
+async fn make_dir(dir: &Path) -> Result<(), QuorumError> {
+    fs::create_dir_all(dir).map_err(|error| file_error(dir, "mkdir", &error))?;
     for above in dir.ancestors().skip(1).take(2).filter(|above| !above.as_os_str().is_empty()) {
-        fs::sync_dir(above).await.map_err(|error| failed(above, "sync", &error))?;
+        fs::sync_dir(above).await.map_err(|error| file_error(above, "sync", &error))?;
     }
     Ok(())
 }
@@ -79,18 +62,19 @@ impl Files {
     pub(crate) async fn open(
         dir: &Path,
         synced_to: i64,
-    ) -> Result<(Self, Log, Option<String>), String> {
+    ) -> Result<(Self, Log, Option<String>), QuorumError> {
         let dir = dir.join(LOG_DIR);
         make_dir(&dir).await?;
         let lock_path = dir.join("lock");
-        let lock = File::open(&lock_path, WRITES).map_err(|e| failed(&lock_path, "open", &e))?;
-        if !lock.try_lock().map_err(|error| failed(&lock_path, "lock", &error))? {
-            return Err(format!(
+        let lock =
+            File::open(&lock_path, WRITES).map_err(|e| file_error(&lock_path, "open", &e))?;
+        if !lock.try_lock().map_err(|error| file_error(&lock_path, "lock", &error))? {
+            return Err(QuorumError::Configuration(format!(
                 "{}: another process holds the lock; stop that process first",
                 dir.display()
-            ));
+            )));
         }
-        let names = fs::list(&dir).map_err(|error| failed(&dir, "list", &error))?;
+        let names = fs::list(&dir).map_err(|error| file_error(&dir, "list", &error))?;
         let bases = names.iter().filter_map(|name| name.strip_suffix(".log")?.parse::<i64>().ok());
         let base = bases.max().unwrap_or(0);
         let ends = names.iter().filter_map(|name| snapshot_end(name));
@@ -104,8 +88,8 @@ impl Files {
             None => Ok(None),
         };
         let path = log_path(&dir, base);
-        let file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
-        let bytes = fs::read(&path).await.map_err(|error| failed(&path, "read", &error))?;
+        let file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
+        let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
         let mut files = Self { dir, file, base, bytes: bytes.len(), _lock: lock };
         let mut log = match snapshot {
             Ok(snapshot) => Log::behind(snapshot),
@@ -116,14 +100,14 @@ impl Files {
         let (whole, offset) = (log.bytes().len(), log.end().offset);
         if offset < synced_to || whole < bytes.len() && !corruption::is_torn(&bytes, whole, offset)
         {
-            let why = taken.err().unwrap_or_else(|| "no complete batch follows".to_owned());
+            let why = taken.err().map_or("no complete batch follows".to_owned(), String::from);
             let why =
                 format!("{}: corrupt at offset {offset}, byte {whole}: {why}", path.display());
             return Ok((files, log, Some(why)));
         }
         files.cut(whole).await?;
         // A process that was killed may have left a write that is not synced, and all of this is counted on.
-        files.file.sync(false).await.map_err(|error| failed(&path, "sync", &error))?;
+        files.file.sync(false).await.map_err(|error| file_error(&path, "sync", &error))?;
         files.sweep()?;
         Ok((files, log, None))
     }
@@ -132,29 +116,29 @@ impl Files {
     ///
     /// # Errors
     /// The disk's.
-    pub(crate) async fn clear(&mut self) -> Result<(), DiskError> {
+    pub(crate) async fn clear(&mut self) -> Result<(), QuorumError> {
         let path = log_path(&self.dir, 0);
-        fs::replace(&path, &[]).await.map_err(|error| failed(&path, "write", &error))?;
-        self.file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
+        fs::replace(&path, &[]).await.map_err(|error| file_error(&path, "write", &error))?;
+        self.file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
         (self.base, self.bytes) = (0, 0);
         self.sweep()?;
         // A log that begins later would be taken for the true one.
-        fs::sync_dir(&self.dir).await.map_err(|error| failed(&self.dir, "sync", &error))
+        fs::sync_dir(&self.dir).await.map_err(|error| file_error(&self.dir, "sync", &error))
     }
 
-    async fn cut(&mut self, bytes: usize) -> Result<(), DiskError> {
+    async fn cut(&mut self, bytes: usize) -> Result<(), QuorumError> {
         if self.bytes > bytes {
             let path = log_path(&self.dir, self.base);
-            self.file.set_len(bytes as u64).map_err(|e| failed(&path, "truncate", &e))?;
-            self.file.sync(false).await.map_err(|error| failed(&path, "sync", &error))?;
+            self.file.set_len(bytes as u64).map_err(|e| file_error(&path, "truncate", &e))?;
+            self.file.sync(false).await.map_err(|error| file_error(&path, "sync", &error))?;
             self.bytes = bytes;
         }
         Ok(())
     }
 
     /// Removes files of logs that are replaced, and those that were never finished.
-    fn sweep(&self) -> Result<(), DiskError> {
-        let names = fs::list(&self.dir).map_err(|error| failed(&self.dir, "list", &error))?;
+    fn sweep(&self) -> Result<(), QuorumError> {
+        let names = fs::list(&self.dir).map_err(|error| file_error(&self.dir, "list", &error))?;
         for name in names {
             // What is not finished of other files may be about to be.
             let (name_then, is_unfinished) =
@@ -164,7 +148,7 @@ impl Files {
             let is_old = base.is_some_and(|base| base != self.base || is_unfinished);
             if is_old {
                 let path = self.dir.join(&name);
-                fs::remove_file(&path).map_err(|error| failed(&path, "remove", &error))?;
+                fs::remove_file(&path).map_err(|error| file_error(&path, "remove", &error))?;
             }
         }
         Ok(())
@@ -189,7 +173,7 @@ impl Files {
         snapshot: Option<&Snapshot>,
         from: usize,
         new: &[u8],
-    ) -> Result<(), DiskError> {
+    ) -> Result<(), QuorumError> {
         let begin = snapshot.map_or(0, |snapshot| snapshot.end.offset);
         if begin != self.base {
             return self.replace(snapshot.expect("a log that begins later has one"), new).await;
@@ -204,7 +188,7 @@ impl Files {
                 self.file.write_at(&mut pieces, from as u64, true).await
             };
             let written = reserve::write(&self.dir, append).await;
-            written.map_err(|error| failed(&path, "write", &error))?;
+            written.map_err(|error| file_error(&path, "write", &error))?;
             self.bytes = from + new.len();
         }
         Ok(())
@@ -218,25 +202,28 @@ impl Files {
         &mut self,
         snapshot: Option<&Snapshot>,
         bytes: &[u8],
-    ) -> Result<Vec<PathBuf>, DiskError> {
+    ) -> Result<Vec<PathBuf>, QuorumError> {
         assert_eq!(bytes.len(), self.bytes, "the disk has all of the log");
         let snapshot = snapshot.map(|one| (snapshot_path(&self.dir, one.end), &one.bytes[..]));
         let (log, mut repaired) = (log_path(&self.dir, self.base), Vec::new());
         for (path, bytes) in snapshot.into_iter().chain([(log.clone(), bytes)]) {
             match holds(&path, bytes).await {
                 Ok(true) => continue,
-                Err(error) if fs::may_pass(&error) => return Err(failed(&path, "read", &error)),
+                Err(error) if fs::may_pass(&error) => {
+                    return Err(file_error(&path, "read", &error));
+                }
                 _ => {}
             }
             let replaced = fs::replace(&path, bytes).await;
             if path == log {
                 // The name may lead to the new file even after a failure, so appends must follow it.
-                let reopened = File::open(&path, WRITES).map_err(|e| failed(&path, "open", &e));
-                self.file = reopened.map_err(|error| DiskError { may_pass: false, ..error })?;
-                let synced = fs::sync_dir(&self.dir).await.map_err(|e| failed(&path, "sync", &e));
-                synced.map_err(|error| DiskError { may_pass: false, ..error })?;
+                let reopened = File::open(&path, WRITES).map_err(|e| file_error(&path, "open", &e));
+                self.file = reopened.map_err(QuorumError::into_fatal)?;
+                let synced =
+                    fs::sync_dir(&self.dir).await.map_err(|e| file_error(&path, "sync", &e));
+                synced.map_err(QuorumError::into_fatal)?;
             }
-            replaced.map_err(|error| failed(&path, "write", &error))?;
+            replaced.map_err(|error| file_error(&path, "write", &error))?;
             repaired.push(path);
         }
         Ok(repaired)
@@ -244,15 +231,15 @@ impl Files {
 
     /// Puts a snapshot and what follows it in the place of the log. Each file is whole when it gets its name, and the old
     /// ones go last.
-    async fn replace(&mut self, snapshot: &Snapshot, bytes: &[u8]) -> Result<(), DiskError> {
+    async fn replace(&mut self, snapshot: &Snapshot, bytes: &[u8]) -> Result<(), QuorumError> {
         let path = snapshot_path(&self.dir, snapshot.end);
         let put =
             reserve::write(&self.dir, async || fs::replace(&path, &snapshot.bytes).await).await;
-        put.map_err(|error| failed(&path, "write", &error))?;
+        put.map_err(|error| file_error(&path, "write", &error))?;
         let path = log_path(&self.dir, snapshot.end.offset);
         let put = reserve::write(&self.dir, async || fs::replace(&path, bytes).await).await;
-        put.map_err(|error| failed(&path, "write", &error))?;
-        self.file = File::open(&path, WRITES).map_err(|error| failed(&path, "open", &error))?;
+        put.map_err(|error| file_error(&path, "write", &error))?;
+        self.file = File::open(&path, WRITES).map_err(|error| file_error(&path, "open", &error))?;
         (self.base, self.bytes) = (snapshot.end.offset, bytes.len());
         self.sweep()
     }
@@ -273,10 +260,10 @@ async fn holds(path: &Path, bytes: &[u8]) -> io::Result<bool> {
 }
 
 /// The inner error: it is damaged.
-async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, String>, DiskError> {
+async fn read_snapshot(dir: &Path, end: LogEnd) -> Result<Result<Snapshot, String>, QuorumError> {
     let path = snapshot_path(dir, end);
-    let bytes = fs::read(&path).await.map_err(|error| failed(&path, "read", &error))?;
-    let read = check_snapshot(&bytes).and_then(|()| Snapshot::new(end, bytes));
+    let bytes = fs::read(&path).await.map_err(|error| file_error(&path, "read", &error))?;
+    let read = check_snapshot(&bytes).and_then(|()| Ok(Snapshot::new(end, bytes)?));
     Ok(read.map_err(|why| format!("{}: {why}", path.display())))
 }
 

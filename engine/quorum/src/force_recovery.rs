@@ -5,6 +5,7 @@
 
 use crate::batches;
 use crate::election_state::{self, NodeIdentity, Read};
+use crate::error::QuorumError;
 use crate::files::{Files, LOG_DIR};
 use crate::log::Log;
 use crate::voters::{self, VoterAt};
@@ -68,7 +69,7 @@ impl Survivor {
     ///
     /// # Errors
     /// It runs, is none, or nothing of it is whole.
-    pub async fn open(dir: &Path) -> Result<Self, String> {
+    pub async fn open(dir: &Path) -> Result<Self, QuorumError> {
         let (known, of_identity) = match election_state::read_any(dir).await? {
             Read::Known(known) => (Some(known), None),
             Read::Nothing => (None, None),
@@ -77,17 +78,17 @@ impl Survivor {
                 seems.synced_to = 0;
                 (Some(seems), Some(why))
             }
-            Read::Damaged(why, None) => return Err(why),
+            Read::Damaged(why, None) => return Err(QuorumError::Corrupt(why)),
         };
         let identity = known.filter(|known| !known.cluster_id.is_empty()).ok_or_else(|| {
-            format!(
+            QuorumError::Configuration(format!(
                 "{}: the directory has no controller state; specify metadata.log.dir, or the \
                  directory of log.dirs that contains __cluster_metadata-0",
                 dir.display()
-            )
+            ))
         })?;
         match Files::open(dir, identity.synced_to).await? {
-            (_, log, Some(why)) if log.end().offset == 0 => Err(why),
+            (_, log, Some(why)) if log.end().offset == 0 => Err(QuorumError::Corrupt(why)),
             (files, log, damage) => {
                 let damage = damage.or(of_identity);
                 Ok(Self { dir: dir.to_owned(), identity, files, log, damage })
@@ -141,7 +142,7 @@ impl Survivor {
     ///
     /// # Errors
     /// The rename or a sync failed.
-    pub async fn retire(self) -> Result<PathBuf, String> {
+    pub async fn retire(self) -> Result<PathBuf, QuorumError> {
         let quarantine = self.dir.join("quarantine");
         let to = quarantine.join(format!("{LOG_DIR}.{}", clock::unix_ms()));
         let moved = async {
@@ -150,7 +151,10 @@ impl Survivor {
             fs::sync_dir(&quarantine).await?;
             fs::sync_dir(&self.dir).await
         };
-        moved.await.map_err(|error| format!("{}: {error}", to.display()))?;
+        moved.await.map_err(|error| QuorumError::Disk {
+            message: format!("{}: {error}", to.display()),
+            is_transient: false,
+        })?;
         Ok(to)
     }
 
@@ -158,7 +162,7 @@ impl Survivor {
     ///
     /// # Errors
     /// The disk's: it can be tried again.
-    pub async fn decide_alone(mut self) -> Result<(), String> {
+    pub async fn decide_alone(mut self) -> Result<(), QuorumError> {
         let me = voters::key(self.node_id(), self.identity.directory_id);
         let known = self.voters().into_iter().find(|voter| voter.id == self.node_id());
         // Where it is it says itself when it starts.
@@ -197,7 +201,7 @@ impl Survivor {
         self.identity.voters = alone;
         self.identity.keep(ElectionState { epoch, voted_for: Some(me) });
         self.identity.synced_to = self.log.end().offset;
-        Ok(election_state::write(&self.dir, &self.identity).await?)
+        election_state::write(&self.dir, &self.identity).await
     }
 }
 

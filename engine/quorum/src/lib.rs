@@ -14,6 +14,7 @@ mod describe;
 mod discovery;
 mod disk;
 mod election_state;
+mod error;
 mod fetches;
 mod files;
 mod force_recovery;
@@ -33,6 +34,7 @@ mod voters;
 
 pub use controller::Defaults;
 pub use election_state::has_log_in;
+pub use error::QuorumError;
 pub use force_recovery::Survivor;
 pub use node::{Handle, Settings, Tell};
 pub use reports::Report;

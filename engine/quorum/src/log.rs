@@ -1,5 +1,6 @@
 //! A controller's in-memory replica of the metadata log.
 
+use crate::error::QuorumError;
 use crate::voters::{VoterAt, said_by};
 use controller::state::State;
 use metadata::log::records_of;
@@ -18,7 +19,7 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// # Errors
     /// It is damaged.
-    pub(crate) fn new(end: LogEnd, bytes: Vec<u8>) -> Result<Self, String> {
+    pub(crate) fn new(end: LogEnd, bytes: Vec<u8>) -> Result<Self, QuorumError> {
         let (mut rest, mut voters) = (&bytes[..], None);
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
             voters = said_by(batch)?.or(voters);
@@ -96,19 +97,21 @@ impl Log {
     ///
     /// # Errors
     /// They are damaged, or do not follow: what came before them is taken.
-    pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<(), QuorumError> {
         while let Ok((batch, rest)) = RecordBatch::split_first(bytes) {
             let (end, base) = (self.end(), batch.base_offset().0);
             let next = LogEnd { epoch: batch.leader_epoch().0, offset: batch.last_offset().0 + 1 };
             if !batch.crc_matches() || next.offset <= base {
-                return Err(format!("the metadata batch at offset {base} is corrupt"));
+                return Err(QuorumError::Corrupt(format!(
+                    "the metadata batch at offset {base} is corrupt"
+                )));
             }
             if base != end.offset || next.epoch < end.epoch {
                 let LogEnd { epoch, offset } = end;
-                return Err(format!(
+                return Err(QuorumError::Corrupt(format!(
                     "a metadata batch at offset {base} of epoch {} does not follow {offset} of epoch {epoch}",
                     next.epoch
-                ));
+                )));
             }
             if let Some(voters) = said_by(batch)? {
                 self.voters.push((next.offset, voters));
@@ -163,7 +166,7 @@ impl Log {
     ///
     /// # Errors
     /// It is not known, or does not fit.
-    pub(crate) fn state_at(&self, offset: i64) -> Result<State, String> {
+    pub(crate) fn state_at(&self, offset: i64) -> Result<State, QuorumError> {
         let mut state = State::default();
         let snapshot = self.snapshot.as_ref().map_or(&[][..], |snapshot| &snapshot.bytes);
         for (mut bytes, until) in [(snapshot, i64::MAX), (&self.bytes, offset)] {
@@ -171,7 +174,8 @@ impl Log {
                 if batch.last_offset().0 >= until {
                     break;
                 }
-                records_of(batch)?.into_iter().try_for_each(|record| state.apply(record))?;
+                let mut records = records_of(batch).map_err(QuorumError::Corrupt)?.into_iter();
+                records.try_for_each(|record| state.apply(record)).map_err(QuorumError::Corrupt)?;
                 bytes = rest;
             }
         }

@@ -3,6 +3,7 @@
 use crate::batches;
 use crate::connections::Connections;
 use crate::election_state::NodeIdentity;
+use crate::error::QuorumError;
 use crate::log::Log;
 use crate::reports::{Report, Uncommitted};
 use crate::status::{Refusals, Status};
@@ -244,7 +245,8 @@ impl Node {
     }
 
     /// It cannot go on.
-    pub(crate) fn fail(&self, why: String) {
+    pub(crate) fn fail(&self, why: impl Into<String>) {
+        let why = why.into();
         self.warn(&format!("The controller is stopping: {why}."));
         let _ = self.handle.failure.set(why);
         self.changed.notify();
@@ -393,7 +395,7 @@ impl Node {
         }
     }
 
-    fn become_active(&self, epoch: i32) -> Result<(), String> {
+    fn become_active(&self, epoch: i32) -> Result<(), QuorumError> {
         self.seen.borrow_mut().clear();
         let end = self.log.borrow().end();
         let is_first = end == LogEnd::default();
@@ -405,7 +407,7 @@ impl Node {
         if self.settings.guard.is_none() && !state.secured.acls.is_empty() {
             let why = "the cluster has ACLs, and this controller would allow every request; set \
                        authorizer.class.name=StandardAuthorizer";
-            return Err(why.to_owned());
+            return Err(QuorumError::Configuration(why.to_owned()));
         }
         // A power cut may have left the batch before it, and not the one that says what the cluster has.
         let begins = state.features.is_empty();
@@ -456,7 +458,7 @@ impl Node {
     }
 
     /// Has the log say that others vote from now on; returns the offset behind that. `None`: this node does not lead.
-    pub(crate) fn say_voters(&self, voters: &[VoterAt]) -> Result<Option<i64>, String> {
+    pub(crate) fn say_voters(&self, voters: &[VoterAt]) -> Result<Option<i64>, QuorumError> {
         {
             let mut active = self.active.borrow_mut();
             let Some((epoch, controller)) = &mut *active else { return Ok(None) };
@@ -485,14 +487,14 @@ impl Node {
     }
 
     /// Puts batches at the log's end. The disk follows.
-    pub(crate) fn append(&self, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn append(&self, bytes: &[u8]) -> Result<(), QuorumError> {
         self.log.borrow_mut().append(bytes)?;
         self.log_changed();
         Ok(())
     }
 
     /// Writes what the active controller has decided.
-    fn write_decisions(&self) -> Result<(), String> {
+    fn write_decisions(&self) -> Result<(), QuorumError> {
         let mut active = self.active.borrow_mut();
         let Some((epoch, controller)) = &mut *active else { return Ok(()) };
         let records = controller.take_written();
@@ -534,7 +536,7 @@ impl Node {
 
     /// Whether the cluster has what is brought, or begins with it. Of any other one the broker would hear that its topics
     /// are gone, and remove them.
-    pub(crate) fn check_brought(&self) -> Result<(), String> {
+    pub(crate) fn check_brought(&self) -> Result<(), QuorumError> {
         let Some(brought) = self.handle.brought.get() else { return Ok(()) };
         let state = self.log.borrow().state_at(i64::MAX)?;
         let voters = self.voters().1;
@@ -545,11 +547,11 @@ impl Node {
         let is_alone = voters.iter().all(|voter| voter.id == self.settings.node_id);
         match is_alone && (state.features.is_empty() || brought.iter().all(is_known)) {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(QuorumError::Configuration(format!(
                 "the cluster metadata in {} does not include the topics in log.dirs; use an empty \
                  metadata.log.dir, or an empty directory in log.dirs",
                 self.settings.dir.display()
-            )),
+            ))),
         }
     }
 

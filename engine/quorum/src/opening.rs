@@ -6,6 +6,7 @@
 
 use crate::discovery::{self, Found};
 use crate::election_state::{self, NodeIdentity, Read};
+use crate::error::QuorumError;
 use crate::files::Files;
 use crate::log::Log;
 use crate::node::{Handle, Settings, now_ms};
@@ -25,7 +26,7 @@ const TELL_EVERY_MS: u64 = 10_000;
 pub(crate) async fn open(
     settings: &Settings,
     handle: &Handle,
-) -> Result<Option<(NodeIdentity, Files, Log)>, String> {
+) -> Result<Option<(NodeIdentity, Files, Log)>, QuorumError> {
     let read = election_state::read(&settings.dir, settings.node_id).await?;
     let known = if let Read::Known(known) = &read { Some(known) } else { None };
     let (mut files, log, damage) =
@@ -41,19 +42,19 @@ pub(crate) async fn open(
         (Read::Known(known), Some(why)) => (Some(known), why),
         (Read::Damaged(why, _), _) => (None, why),
         (Read::Nothing, Some(why)) => {
-            return Err(format!(
+            return Err(QuorumError::Configuration(format!(
                 "{why}; these files were not written by a Weir controller and are unchanged; use \
                  an empty metadata.log.dir"
-            ));
+            )));
         }
     };
     let others = others(settings, known.as_ref(), &log);
     if others.is_empty() {
-        return Err(format!(
+        return Err(QuorumError::Corrupt(format!(
             "{why}; no other controller has a replica, and nothing was changed; `weir \
              recover-quorum {}` reports what can be recovered",
             settings.dir.display()
-        ));
+        )));
     }
     let own = known.map(|known| known.cluster_id).or_else(|| settings.member_of.clone());
     let Some(found) = until_others_decide(settings, handle, others, own, &why).await else {

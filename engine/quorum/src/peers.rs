@@ -1,6 +1,7 @@
 //! Outbound Raft requests to other controllers: votes, epoch announcements and fetches.
 
 use crate::discovery::settings;
+use crate::error::QuorumError;
 use crate::fetches::{ANSWER_WITHIN, METADATA_PARTITION, fetch_snapshot};
 use crate::node::{Node, now_ms};
 use crate::voters::{VoterAt, address_of};
@@ -125,7 +126,7 @@ async fn connect<'c>(
     node: &Node,
     peer: &VoterAt,
     connection: &'c mut Option<Connection>,
-) -> Result<&'c mut Connection, String> {
+) -> Result<&'c mut Connection, QuorumError> {
     match connection {
         Some(connection) => Ok(connection),
         None => Ok(connection.insert(Connection::open(&peer.address(), &settings(node)).await?)),
@@ -137,7 +138,7 @@ async fn ask_for_vote(
     peer: &VoterAt,
     connection: &mut Option<Connection>,
     asked: &Vote,
-) -> Result<(), String> {
+) -> Result<(), QuorumError> {
     let connection = connect(node, peer, connection).await?;
     let answer = vote_of(node, connection, (peer.id, peer.directory_id), asked).await?;
     node.vote(|voter, now| voter.on_vote_answer(NodeId(peer.id), asked, &answer, now));
@@ -150,7 +151,7 @@ pub(crate) async fn vote_of(
     connection: &mut Connection,
     whom: (i32, TopicId),
     asked: &Vote,
-) -> Result<VoteResult, String> {
+) -> Result<VoteResult, QuorumError> {
     let partition = VotePartition {
         partition_index: METADATA_PARTITION,
         replica_epoch: asked.epoch,
@@ -169,7 +170,7 @@ pub(crate) async fn vote_of(
     };
     let answer: VoteResponse = connection.ask(&request).await?;
     let told = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
+    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
     // The leader may have moved since this log was copied, and tells that only to voters.
     let (leader, epoch) = node.leader();
     let is_news = leader < 0 && told.leader_epoch >= epoch;
@@ -190,7 +191,7 @@ async fn ask_to_follow(
     peer: &VoterAt,
     connection: &mut Option<Connection>,
     epoch: i32,
-) -> Result<(), String> {
+) -> Result<(), QuorumError> {
     let connection = connect(node, peer, connection).await?;
     let partition = BeginQuorumEpochPartition {
         partition_index: METADATA_PARTITION,
@@ -212,7 +213,7 @@ async fn ask_to_follow(
     };
     let answer: BeginQuorumEpochResponse = connection.ask(&request).await?;
     let told = answer.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
+    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
     let (epoch, leader) = (told.leader_epoch, known(told.leader_id));
     node.vote(|voter, now| voter.on_told(NodeId(peer.id), epoch, leader, now));
     Ok(())
@@ -295,13 +296,17 @@ async fn until_synced(node: &Node) -> bool {
 }
 
 /// One fetch; its offset says what is here for good. Fails once another node may lead.
-async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Result<(), String> {
+async fn fetch(
+    node: &Node,
+    leader: &VoterAt,
+    connection: &mut Connection,
+) -> Result<(), QuorumError> {
     if !until_synced(node).await || node.until_saved().await.is_err() {
-        return Err("the controller is stopping".to_owned());
+        return Err(QuorumError::Interrupted("the controller is stopping".to_owned()));
     }
     let (leads, epoch) = node.leader();
     if leads != leader.id {
-        return Err("the quorum leader changed".to_owned());
+        return Err(QuorumError::leader_changed());
     }
     let LogEnd { epoch: last_fetched_epoch, offset: fetch_offset } = node.log.borrow().end();
     let partition = LogFetchPartition {
@@ -324,11 +329,11 @@ async fn fetch(node: &Node, leader: &VoterAt, connection: &mut Connection) -> Re
     let version = connection.version(ApiKey::Fetch, 17)?;
     let patience = Duration::from_millis(node.settings.fetch_timeout_ms).min(ANSWER_WITHIN);
     let answer = while_it_leads(node, connection.ask_within(&request, version, patience)).await;
-    let answer: LogFetchResponse = answer.ok_or("the quorum leader changed")??;
+    let answer: LogFetchResponse = answer.ok_or_else(QuorumError::leader_changed)??;
     let told = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code).name())?;
+    let told = told.ok_or_else(|| ErrorCode::from_code(answer.error_code))?;
     if node.leader() != (leads, epoch) {
-        return Err("the quorum leader changed".to_owned());
+        return Err(QuorumError::leader_changed());
     }
     take(node, leader, connection, epoch, told).await
 }
@@ -339,7 +344,7 @@ async fn take(
     connection: &mut Connection,
     epoch: i32,
     told: LogFetchedPartition,
-) -> Result<(), String> {
+) -> Result<(), QuorumError> {
     let from = NodeId(leader.id);
     if told.error_code != 0 {
         let now = told.current_leader;
@@ -351,13 +356,13 @@ async fn take(
                 voter.on_gone(from, at);
             }
         });
-        return Err(ErrorCode::from_code(told.error_code).name());
+        return Err(ErrorCode::from_code(told.error_code).into());
     }
     let committed = told.high_watermark;
     if told.snapshot_id.end_offset >= 0 {
         let snapshot = fetch_snapshot(node, connection, epoch, &told.snapshot_id).await?;
         if node.leader() != (leader.id, epoch) {
-            return Err("the quorum leader changed".to_owned());
+            return Err(QuorumError::leader_changed());
         }
         // After a start no leader has told yet what is committed.
         let noted = node.identity.borrow().synced_to.max(node.log.borrow().begin().offset);
@@ -384,7 +389,7 @@ async fn take(
 }
 
 /// This controller ends rather than give up what it knows to be committed from an offset on: at least all below `noted` is.
-fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), String> {
+fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), QuorumError> {
     let committed = node.high_watermark().max(noted);
     if common < committed {
         let why = format!(
@@ -392,13 +397,13 @@ fn check_committed(node: &Node, common: i64, noted: i64) -> Result<(), String> {
              {committed}"
         );
         node.fail(why.clone());
-        return Err(why);
+        return Err(QuorumError::Corrupt(why));
     }
     Ok(())
 }
 
 /// The leader's log parts from this one: what both have stays.
-fn cut(node: &Node, theirs: LogEnd) -> Result<(), String> {
+fn cut(node: &Node, theirs: LogEnd) -> Result<(), QuorumError> {
     let common = {
         let log = node.log.borrow();
         let own = log.parts_from(theirs).unwrap_or(theirs);

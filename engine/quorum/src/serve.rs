@@ -2,6 +2,7 @@
 
 use crate::bootstrap;
 use crate::connections::InboundConnection;
+use crate::error::QuorumError;
 use crate::fetches::{self, METADATA_PARTITION, Told, check_cluster};
 use crate::node::{Handle, Node, Settings, now_ms};
 use crate::reports::Report;
@@ -31,6 +32,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use transport::AdmissionError;
 use transport::Stream;
 use transport::authenticator::{Attempt, Login, Turn};
 use wire::frame::{PREFIX_BYTES, response_frame_bytes};
@@ -90,11 +92,15 @@ const RESIGNS_WITHIN: Duration = Duration::from_secs(1);
 /// Runs a controller on the calling thread until it is told to stop, or cannot go on.
 pub async fn run(settings: Settings, listener: Listener, handle: Arc<Handle>) {
     if let Err(why) = serve(settings, listener, &handle).await {
-        let _ = handle.failure.set(why);
+        let _ = handle.failure.set(why.into());
     }
 }
 
-async fn serve(settings: Settings, listener: Listener, handle: &Arc<Handle>) -> Result<(), String> {
+async fn serve(
+    settings: Settings,
+    listener: Listener,
+    handle: &Arc<Handle>,
+) -> Result<(), QuorumError> {
     let Some((identity, files, log)) = opening::open(&settings, handle).await? else {
         return Ok(());
     };
@@ -181,8 +187,8 @@ async fn answer_all(node: Rc<Node>, socket: Socket) {
             };
             race(answer_each(&node, &visitor, &stream, peer, login, &told), revoked).await;
         }
-        Err(Some(why)) => node.on_login_failed(peer, Attempt::TLS, &why),
-        Err(None) => {}
+        Err(AdmissionError::Closed) => {}
+        Err(why) => node.on_login_failed(peer, Attempt::TLS, &why.to_string()),
     }
     node.visitors.forget(&visitor);
     drop(visitor);
@@ -220,10 +226,7 @@ async fn answer_each(
             if let Some(pause) = login.pause_before(&frame) {
                 pause.await;
             }
-            let (out, ends) = match answer_one(node, &mut login, told, &frame).await {
-                Ok(answered) => answered,
-                Err(why) => (Vec::new(), Some(why)),
-            };
+            let (out, ends) = answer_one(node, &mut login, told, &frame).await;
             if let (Some(why), None) = (login.rejection(), &ends) {
                 node.on_login_failed(peer, login.attempt(), why);
             }
@@ -257,34 +260,36 @@ async fn answer_one(
     login: &mut Login,
     told: &Told,
     frame: &[u8],
-) -> Result<(Vec<u8>, Option<String>), String> {
+) -> (Vec<u8>, Option<String>) {
     // Only those are known here that the settings name.
     let credential =
         |hash, user: &str| node.settings.listener_users.credential(hash, user).cloned();
     let was_authenticating = login.is_authenticating();
-    match login.on_frame(frame, credential)? {
-        Turn::Passes => {
+    let close = |why: String| (Vec::new(), Some(why));
+    match login.on_frame(frame, credential) {
+        Err(error) => close(error.to_string()),
+        Ok(Turn::Passes) => {
             let (code, who) = (frame.first_chunk::<2>(), login.who());
             let key = code.and_then(|code| ApiKey::of_controllers(i16::from_be_bytes(*code)));
             let mut of_nodes = key.into_iter().filter(|key| !is_of_clients(*key));
             if of_nodes.any(|key| !require(node, who, key, Operation::ClusterAction)) {
                 let who = &who.principal;
-                return Err(format!(
+                return close(format!(
                     "{who} lacks ClusterAction; if it is a node, add it to super.users"
                 ));
             }
             let answered = answer(node, login.who(), told, frame).await;
-            answered.map(|out| (out, None)).map_err(|error| error.to_string())
+            answered.map_or_else(|error| close(error.to_string()), |out| (out, None))
         }
-        Turn::Answered(out) => {
+        Ok(Turn::Answered(out)) => {
             if was_authenticating && !login.is_authenticating() {
                 report_authenticated(node, login, login.attempt().mechanism);
             }
-            Ok((out, None))
+            (out, None)
         }
-        Turn::Refused(out, why) => {
+        Ok(Turn::Refused(out, why)) => {
             timer::sleep(node.settings.listener_security.refuses_after).await;
-            Ok((out, Some(why)))
+            (out, Some(why))
         }
     }
 }

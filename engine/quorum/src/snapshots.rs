@@ -1,6 +1,7 @@
 //! Writes metadata snapshots, which bound the size of the log (KIP-630).
 
 use crate::batches;
+use crate::error::QuorumError;
 use crate::log::Snapshot;
 use crate::node::Node;
 use crate::reserve;
@@ -16,7 +17,7 @@ const RECORDS: usize = 1_000;
 const PART_KEPT: usize = 4;
 
 /// Puts a snapshot in the place of the log's beginning if it has grown enough.
-pub(crate) fn make_if_due(node: &Node) -> Result<(), String> {
+pub(crate) fn make_if_due(node: &Node) -> Result<(), QuorumError> {
     let after = node.settings.snapshot_after_bytes;
     let made = {
         let log = node.log.borrow();

@@ -69,7 +69,7 @@ async fn change(
         Ok(_) => Err(not_leader()),
         Err(why) => {
             node.fail(why.clone());
-            Err((ErrorCode::UnknownServerError, why))
+            Err((ErrorCode::UnknownServerError, why.into()))
         }
     }
 }

@@ -3,11 +3,13 @@
 
 use crate::discovery::{locate_voters, settings};
 use crate::election_state::fresh_id;
+use crate::error::QuorumError;
 use crate::node::{Node, now_ms};
 use crate::peers::vote_of;
 use crate::requests::decide;
 use crate::voter_changes;
 use crate::voters::VoterAt;
+use client::ErrorKind;
 use client::{Connection, within};
 use metadata::features::FEATURES;
 use model::{ErrorCode, TopicId};
@@ -71,7 +73,7 @@ pub(crate) async fn look_for_leader(node: Rc<Node>) {
 }
 
 /// Returns the id of who leads, by what is told there; -1: nobody.
-async fn ask_who_leads(node: &Node, server: &str) -> Result<i32, String> {
+async fn ask_who_leads(node: &Node, server: &str) -> Result<i32, QuorumError> {
     let mut connection = Connection::open(server, &settings(node)).await?;
     let (candidate, epoch) = (node.me().key(), node.leader().1);
     let asked = Vote { candidate, epoch, log: node.synced.get(), is_pre_vote: true };
@@ -113,12 +115,14 @@ pub(crate) async fn keep(node: Rc<Node>) {
             }
             Some(known) if known.key().is(&me.key()) => say_where(&node, me).await,
             Some(_) => replace_former(&node, me, voters).await,
-            None if !node.settings.joins && !is_owed_a_vote(&node, &me) => Err(format!(
-                "controller {} is an observer; to make it a voter, run \
+            None if !node.settings.joins && !is_owed_a_vote(&node, &me) => {
+                Err(QuorumError::Configuration(format!(
+                    "controller {} is an observer; to make it a voter, run \
                  `weir cluster add-controller {}`",
-                me.id,
-                me.address()
-            )),
+                    me.id,
+                    me.address()
+                )))
+            }
             None => ask_for_place(&node, me).await,
         };
         if let Err(why) = kept {
@@ -140,9 +144,11 @@ fn is_owed_a_vote(node: &Node, me: &VoterAt) -> bool {
 }
 
 /// The former disk's vote is taken first, and the change may end there: then only this disk knows that the place is its own.
-async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), String> {
+async fn replace_former(node: &Node, me: VoterAt, voters: Vec<VoterAt>) -> Result<(), QuorumError> {
     remember(node, voters);
-    node.until_saved().await.map_err(|_| "this controller stopped before it became a voter")?;
+    node.until_saved().await.map_err(|_| {
+        QuorumError::Interrupted("this controller stopped before it became a voter".to_owned())
+    })?;
     ask_for_place(node, me).await
 }
 
@@ -159,7 +165,7 @@ fn remember(node: &Node, voters: Vec<VoterAt>) {
 }
 
 /// Tells the active controller where this one is, and what it can do (KIP-919).
-async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), String> {
+async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), QuorumError> {
     let me = node.me();
     let listener = RegisteredListener {
         name: node.settings.listener.clone(),
@@ -186,11 +192,13 @@ async fn register(node: &Rc<Node>, incarnation_id: TopicId) -> Result<(), String
     refused(told.error_code, told.error_message, "this controller is not registered")
 }
 
-async fn connect(node: &Node) -> Result<Connection, String> {
+async fn connect(node: &Node) -> Result<Connection, QuorumError> {
     let (leader, _) = node.leader();
-    let peer = node.peer(leader).ok_or("no other controller is active")?;
+    let peer = node
+        .peer(leader)
+        .ok_or_else(|| QuorumError::Interrupted("no other controller is active".to_owned()))?;
     let settings = client::Settings { answer_within: Some(CHANGES_WITHIN), ..settings(node) };
-    Connection::open(&peer.address(), &settings).await
+    Ok(Connection::open(&peer.address(), &settings).await?)
 }
 
 fn listener(node: &Node, me: &VoterAt) -> Vec<ControllerListener> {
@@ -198,10 +206,12 @@ fn listener(node: &Node, me: &VoterAt) -> Vec<ControllerListener> {
     vec![ControllerListener { name, host, port: me.port }]
 }
 
-async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), String> {
+async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), QuorumError> {
     let (leader, current_leader_epoch) = node.leader();
     if leader == me.id {
-        return voter_changes::move_to(node, me).await.map_err(|(_, why)| why);
+        return voter_changes::move_to(node, me)
+            .await
+            .map_err(|(code, why)| ErrorKind::Broker(code).with(why).into());
     }
     let request = UpdateRaftVoterRequest {
         cluster_id: Some(node.cluster_id()),
@@ -215,7 +225,7 @@ async fn say_where(node: &Rc<Node>, me: VoterAt) -> Result<(), String> {
     refused(told.error_code, None, "the quorum did not accept this controller's new address")
 }
 
-async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), String> {
+async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), QuorumError> {
     let request = AddRaftVoterRequest {
         cluster_id: Some(node.cluster_id()),
         timeout_ms: CHANGES_WITHIN.as_millis() as i32,
@@ -227,9 +237,12 @@ async fn ask_for_place(node: &Node, me: VoterAt) -> Result<(), String> {
     refused(told.error_code, told.error_message, "this controller cannot become a voter yet")
 }
 
-fn refused(error: i16, why: Option<String>, what: &str) -> Result<(), String> {
+fn refused(error: i16, why: Option<String>, what: &str) -> Result<(), QuorumError> {
     match ErrorCode::from_code(error) {
         ErrorCode::None => Ok(()),
-        error => Err(format!("{what}: {}", why.unwrap_or_else(|| error.name().to_string()))),
+        error => Err(ErrorKind::Broker(error)
+            .with(why.unwrap_or_else(|| error.name()))
+            .context(what)
+            .into()),
     }
 }

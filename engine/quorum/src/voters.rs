@@ -1,5 +1,6 @@
 //! The voter set and its control records in the metadata log (KIP-853).
 
+use crate::error::QuorumError;
 use model::{RecordBatch, TopicId};
 use raft::{NodeId, ReplicaKey};
 use serde::{Deserialize, Serialize};
@@ -84,15 +85,16 @@ pub(crate) fn version() -> ControlRecord {
 ///
 /// # Errors
 /// It cannot be read.
-pub(crate) fn said_by(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, String> {
+pub(crate) fn said_by(batch: RecordBatch<'_>) -> Result<Option<Vec<VoterAt>>, QuorumError> {
     if !batch.is_control() {
         return Ok(None);
     }
     let mut said = None;
-    for (key, value) in metadata::log::records(batch)? {
+    for (key, value) in metadata::log::records(batch).map_err(QuorumError::Corrupt)? {
         let read = Voters::read_from(&key, &value);
-        let Some(read) =
-            read.map_err(|error| format!("the voters record cannot be read: {error}"))?
+        let Some(read) = read.map_err(|error| {
+            QuorumError::Corrupt(format!("the voters record cannot be read: {error}"))
+        })?
         else {
             continue;
         };

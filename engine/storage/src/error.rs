@@ -70,6 +70,8 @@ pub enum StorageError {
     },
     /// The directory cannot be used; the text says why and what to do.
     Unusable(String),
+    /// No readable log directory has a partition that this broker once hosted.
+    Missing,
 }
 
 impl StorageError {
@@ -138,6 +140,10 @@ impl fmt::Display for StorageError {
                 write!(f, "{}: corrupt at byte {position}: {what}", path.display())
             }
             Self::Unusable(why) => f.write_str(why),
+            Self::Missing => f.write_str(
+                "the partition is in no readable directory of log.dirs; mount the missing \
+                 directory, restore it from a backup, or delete the topic",
+            ),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! SASL authentication (KIP-43, KIP-152) and re-authentication (KIP-368) of an inbound connection.
 
+use crate::AdmissionError;
 use crate::PeerCertificate;
 use crate::token_validator::TokenValidator;
 use auth::Identity;
@@ -264,7 +265,7 @@ impl Login {
         &mut self,
         payload: &[u8],
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
-    ) -> Result<Turn, String> {
+    ) -> Result<Turn, AdmissionError> {
         let turn = self.decide(payload, credential);
         self.has_failed = matches!(turn, Ok(Turn::Refused(..)) | Err(_));
         turn
@@ -274,14 +275,14 @@ impl Login {
         &mut self,
         payload: &[u8],
         credential: impl FnOnce(Hash, &str) -> Option<Credential>,
-    ) -> Result<Turn, String> {
+    ) -> Result<Turn, AdmissionError> {
         let Some(sasl) = self.sasl.clone() else { return Ok(Turn::Passes) };
         if let State::Proving { is_bare: true, .. } = self.state {
             return Ok(self.on_bare(payload, &sasl, credential));
         }
         let code = payload.first_chunk::<2>().map_or(-1, |code| i16::from_be_bytes(*code));
         if self.rejection().is_some() && code != ApiKey::SaslAuthenticate as i16 {
-            return Err("the client sent a request after its token was rejected".to_owned());
+            return Err(AdmissionError::TokenRejected);
         }
         let is_of_login =
             [ApiKey::SaslHandshake as i16, ApiKey::SaslAuthenticate as i16].contains(&code);
@@ -291,7 +292,7 @@ impl Login {
         if !is_of_login {
             return self.check_other(ApiKey::from_code(code)).map(|()| Turn::Passes);
         }
-        let malformed = |error: WireError| error.to_string();
+        let malformed = AdmissionError::Malformed;
         let (key, header, mut body) = RequestHeader::read(payload).map_err(malformed)?;
         let (version, id) = (header.version, header.correlation_id);
         if key == ApiKey::SaslHandshake {
@@ -337,26 +338,24 @@ impl Login {
     }
 
     /// Before authentication, a client may repeat ApiVersions only to fall back to an older version.
-    fn check_api_versions(&mut self, payload: &[u8]) -> Result<(), String> {
+    fn check_api_versions(&mut self, payload: &[u8]) -> Result<(), AdmissionError> {
         let version = payload.first_chunk().map_or(0, |[_, _, a, b]| i16::from_be_bytes([*a, *b]));
         let newest = ApiKey::ApiVersions.api().version_max;
         match self.api_versions.replace(version) {
             Some(previous) if previous <= newest || version > newest => {
-                Err("the client repeated ApiVersions before it authenticated".to_owned())
+                Err(AdmissionError::RepeatedApiVersions)
             }
             _ => Ok(()),
         }
     }
 
     /// Whether a request that is no part of a login may pass.
-    fn check_other(&self, key: Option<ApiKey>) -> Result<(), String> {
+    fn check_other(&self, key: Option<ApiKey>) -> Result<(), AdmissionError> {
         let ends_at = self.known.map(|(_, ends_at)| ends_at);
         match ends_at {
             _ if key == Some(ApiKey::ApiVersions) => Ok(()),
-            None => Err("the client sent a request before it authenticated".to_owned()),
-            Some(Some(at)) if clock::now() >= at => {
-                Err("the SASL session expired, and the client did not re-authenticate".to_owned())
-            }
+            None => Err(AdmissionError::NotAuthenticated),
+            Some(Some(at)) if clock::now() >= at => Err(AdmissionError::SessionExpired),
             Some(_) => Ok(()),
         }
     }
@@ -493,14 +492,18 @@ mod tests {
         Login::new(Some(Arc::new(sasl)), None, LoginLimits::of(&reauth.into()), who)
     }
 
-    fn ask<M: Message>(login: &mut Login, request: &M, version: i16) -> Result<Turn, String> {
+    fn ask<M: Message>(
+        login: &mut Login,
+        request: &M,
+        version: i16,
+    ) -> Result<Turn, AdmissionError> {
         let mut out = Vec::new();
         begin_request(&mut out, M::KEY, version, 7, "c");
         request.encode(&mut out, version);
         login.on_frame(&out[PREFIX_BYTES..], |_, _| None)
     }
 
-    fn answer<M: Message>(turn: &Result<Turn, String>, version: i16) -> M {
+    fn answer<M: Message>(turn: &Result<Turn, AdmissionError>, version: i16) -> M {
         let (Ok(Turn::Answered(frame)) | Ok(Turn::Refused(frame, _))) = turn else {
             panic!("{turn:?} is no answer")
         };

@@ -6,6 +6,7 @@
 
 pub mod authenticator;
 mod cipher_suites;
+mod error;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod identity;
@@ -27,8 +28,9 @@ pub mod tls;
 pub mod token_validator;
 mod trust;
 
+pub use error::AdmissionError;
 pub use peer_certificate::PeerCertificate;
 pub use protocol::Protocol;
 pub use reload::Reloadable;
-pub use remedies::{TRUSTSTORE_REMEDY, describe_error};
+pub use remedies::{TRUSTSTORE_REMEDY, describe_error, is_untrusted};
 pub use stream::{PackedStream, Stream};

@@ -1,5 +1,6 @@
 //! Builds a listener's security from its settings, and applies it to new connections.
 
+use crate::AdmissionError;
 use crate::authenticator::{Login, LoginLimits};
 use crate::names::{NameRules, owner_of};
 use crate::peer_certificate::Verifier;
@@ -144,27 +145,25 @@ impl ListenerSecurity {
     /// Lets somebody in: shakes hands if that is asked for. What comes is received in chunks of the pool.
     ///
     /// # Errors
-    /// The cause of the failure, or `None` if the peer closed the connection, as a port probe does.
+    /// The handshake fails, or the certificate is rejected.
     pub async fn open(
         &self,
         socket: Rc<Socket>,
         pool: &Rc<RefCell<ReceivePool>>,
-    ) -> Result<(Stream, Login), Option<String>> {
+    ) -> Result<(Stream, Login), AdmissionError> {
         let host = socket.peer_address().map(|peer| peer.ip().to_canonical().to_string());
         let stream = match &self.tls {
             None => Stream::plain(socket),
             Some(config) => {
                 let session = ServerConnection::new(Arc::clone(&config.now(self.tell).config));
-                let session = session.map_err(|error| error.to_string())?;
+                let session =
+                    session.map_err(|error| AdmissionError::Handshake(error.to_string()))?;
                 let shaking = Stream::within_tls(socket, session.into(), Rc::clone(pool));
                 let shaken = timer::before(Some(clock::now() + HANDSHAKE_WITHIN), shaking).await;
-                let seconds = HANDSHAKE_WITHIN.as_secs();
-                let shaken = shaken
-                    .ok_or_else(|| format!("the TLS handshake timed out after {seconds} s"))?;
-                shaken.map_err(|error| {
-                    let closed = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
-                    (!closed.contains(&error.kind()))
-                        .then(|| format!("the TLS handshake failed: {error}"))
+                let shaken = shaken.ok_or(AdmissionError::TimedOut(HANDSHAKE_WITHIN.as_secs()))?;
+                shaken.map_err(|error| match error.kind() {
+                    ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => AdmissionError::Closed,
+                    _ => AdmissionError::Handshake(error.to_string()),
                 })?
             }
         };
@@ -174,7 +173,10 @@ impl ListenerSecurity {
         // On a SASL listener, the SASL exchange decides the principal.
         let principal = match chain.first().filter(|_| !self.protocol.has_sasl()) {
             None => ANONYMOUS.to_owned(),
-            Some(certificate) => format!("User:{}", self.names.name(&owner_of(certificate)?)?),
+            Some(certificate) => {
+                let name = owner_of(certificate).and_then(|subject| self.names.name(&subject));
+                format!("User:{}", name.map_err(AdmissionError::Certificate)?)
+            }
         };
         let who = Identity { principal, host: host.unwrap_or_default() };
         let mut login = Login::new(self.sasl.clone(), self.tokens.clone(), self.limits, who);

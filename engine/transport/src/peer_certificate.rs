@@ -1,5 +1,6 @@
 //! The certificate that a peer proved, which a CRL can revoke while the connection is open.
 
+use crate::AdmissionError;
 use crate::Reloadable;
 use crate::tls::{ClientTls, ListenerTls};
 use crate::trust::revocation::Issued;
@@ -47,7 +48,7 @@ impl PeerCertificate {
     pub(crate) fn verify(
         verifier: Verifier,
         chain: &[CertificateDer<'_>],
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, AdmissionError> {
         let checked_version = verifier.version().into();
         let (Some(truststore), [leaf, others @ ..]) = (verifier.revoking_truststore(), chain)
         else {
@@ -58,7 +59,9 @@ impl PeerCertificate {
             Verifier::Client(_) => Role::Server,
         };
         let verified = truststore.verify(leaf, others, role);
-        let path = verified.map_err(|why| format!("invalid peer certificate: {why}"))?.path;
+        let path = verified
+            .map_err(|why| AdmissionError::Certificate(format!("invalid peer certificate: {why}")))?
+            .path;
         Ok(Some(Self { verifier, path, checked_version }))
     }
 

@@ -14,12 +14,23 @@ pub fn describe_error(error: &io::Error) -> String {
 pub const TRUSTSTORE_REMEDY: &str =
     "; set ssl.truststore.location to a truststore with the issuing CA";
 
+fn tls_error_of(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Whether a handshake failed because the truststore lacks the peer's CA.
+#[must_use]
+pub fn is_untrusted(error: &io::Error) -> bool {
+    use CertificateError::{BadSignature, UnknownIssuer};
+    matches!(
+        tls_error_of(error),
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature))
+    )
+}
+
 fn advice(error: &io::Error) -> &'static str {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match inner {
-        Some(rustls::Error::InvalidCertificate(
-            CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => TRUSTSTORE_REMEDY,
+    match tls_error_of(error) {
+        _ if is_untrusted(error) => TRUSTSTORE_REMEDY,
         Some(rustls::Error::InvalidMessage(_)) => {
             "; check that the port uses TLS (security.protocol)"
         }

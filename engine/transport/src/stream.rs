@@ -1,5 +1,6 @@
 //! The bytes between two ends of a connection: as they are, or within TLS.
 
+use crate::AdmissionError;
 use crate::Reloadable;
 use crate::peer_certificate::{PeerCertificate, Verifier};
 use crate::tls::ClientTls;
@@ -116,7 +117,10 @@ impl Stream {
     ///
     /// # Errors
     /// The current CRLs reject the server.
-    pub fn watch_revocation(&mut self, client: &Arc<Reloadable<ClientTls>>) -> Result<(), String> {
+    pub fn watch_revocation(
+        &mut self,
+        client: &Arc<Reloadable<ClientTls>>,
+    ) -> Result<(), AdmissionError> {
         let verifier = Verifier::Client(Arc::clone(client));
         let server = PeerCertificate::verify(verifier, &self.peer_chain())?;
         if let Some(tls) = &mut self.tls {

@@ -131,7 +131,7 @@ impl LagSampler {
         for ((leader, topic), partitions) in asks {
             let asked = async {
                 let connection = self.connection(&leader).await?;
-                end_offsets(connection, &layout.topics[topic], &partitions).await
+                Ok(end_offsets(connection, &layout.topics[topic], &partitions).await?)
             };
             let found = within(ANSWER_WITHIN, asked).await;
             let found = found.unwrap_or_else(|| Err("the request timed out".to_owned()));

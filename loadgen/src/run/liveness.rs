@@ -80,7 +80,7 @@ impl LivenessProbe {
             }
             match within(ANSWER_WITHIN, Connection::open(address, &self.settings)).await {
                 Some(Ok(_)) => return Ok(()),
-                Some(Err(why)) => last = why,
+                Some(Err(why)) => last = why.into(),
                 None => last = format!("broker {address} does not respond"),
             }
         }

@@ -22,7 +22,7 @@ pub(super) async fn register(args: &Args, topics: &[String]) -> Result<Option<u3
         };
         let request = request.clone().path(&path);
         let answer = match settings.security.tls() {
-            Some(tls) => request.send(Some(tls)).await,
+            Some(tls) => request.send(Some(tls)).await.map_err(String::from),
             None => request.send_with_system_trust().await,
         };
         let answer = answer.map_err(named)?;

@@ -32,7 +32,9 @@ pub(crate) async fn with_reachable_leaders(
         let failure = RefCell::new(None);
         let connect = async |address: &&String| {
             let opened = within(CONNECT_TIMEOUT, Connection::open(address, settings)).await;
-            if let Some(why) = opened.map_or(Some("it did not respond".to_owned()), Result::err) {
+            if let Some(why) = opened
+                .map_or(Some("it did not respond".to_owned()), |one| one.err().map(String::from))
+            {
                 failure.replace(Some(((*address).clone(), why)));
             }
         };

@@ -18,14 +18,14 @@ const LEAVES: i32 = -1;
 impl Member {
     /// Joins, or says that it has given up what it was to; returns what it may use now.
     pub(super) async fn try_join_led(&mut self) -> Result<Vec<usize>, Stop> {
-        if self.member_id.is_empty() {
-            self.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());
+        if self.membership.member_id.is_empty() {
+            self.membership.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());
         }
         if self.led.topics.is_empty() {
             self.led.topics = self.topic_ids().await?;
         }
-        if self.generation_id <= JOINS {
-            self.generation_id = JOINS;
+        if self.membership.generation_id <= JOINS {
+            self.membership.generation_id = JOINS;
             self.led.slots.clear();
         }
         self.beat_led().await?;
@@ -34,11 +34,11 @@ impl Member {
 
     /// One heartbeat. True if what the member may use is something else now.
     pub(super) async fn beat_led(&mut self) -> Result<bool, Stop> {
-        let joins = self.generation_id == JOINS;
+        let joins = self.membership.generation_id == JOINS;
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: self.group_id.clone(),
-            member_id: self.member_id.clone(),
-            member_epoch: self.generation_id,
+            group_id: self.membership.group_id.clone(),
+            member_id: self.membership.member_id.clone(),
+            member_epoch: self.membership.generation_id,
             rebalance_timeout_ms: joins.then_some(self.rebalance_timeout_ms),
             subscribed_topic_names: joins.then(|| self.layout.topics.clone()),
             topic_partitions: Some(self.owned()),
@@ -51,12 +51,12 @@ impl Member {
             ErrorCode::None => {}
             // It is out, or was taken for out: it has nothing any more, and joins anew.
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
-                self.generation_id = JOINS;
+                self.membership.generation_id = JOINS;
                 return Err(Stop::Rejoin);
             }
             error => return Err(self.stop(error)),
         }
-        self.generation_id = answer.member_epoch;
+        self.membership.generation_id = answer.member_epoch;
         self.led.interval_ms = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0).max(1);
         let Some(assignment) = answer.assignment else { return Ok(false) };
         let slots = self.slots_of(&assignment.topic_partitions);
@@ -68,8 +68,8 @@ impl Member {
     /// Leaves, so that the others need not wait for the session to end.
     pub(super) async fn leave_led(&mut self) {
         let request = ConsumerGroupHeartbeatRequest {
-            group_id: self.group_id.clone(),
-            member_id: std::mem::take(&mut self.member_id),
+            group_id: self.membership.group_id.clone(),
+            member_id: std::mem::take(&mut self.membership.member_id),
             member_epoch: LEAVES,
             ..Default::default()
         };
@@ -81,7 +81,7 @@ impl Member {
     /// Whether every member has what it is to have.
     pub(super) async fn is_group_stable(&mut self) -> bool {
         let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![self.group_id.clone()],
+            group_ids: vec![self.membership.group_id.clone()],
             ..Default::default()
         };
         let Ok(connection) = self.coordinator().await else { return false };
@@ -104,7 +104,7 @@ impl Member {
             found.map(|topic| topic.topic_id).filter(|id| *id != TopicId::ZERO)
         };
         let ids: Option<Vec<_>> = self.layout.topics.iter().map(id_of).collect();
-        ids.ok_or_else(|| Stop::Lost("the broker does not tell the ids of the topics".to_owned()))
+        ids.ok_or_else(|| Stop::Lost("the broker does not report the ids of the topics".to_owned()))
     }
 
     fn owned(&self) -> Vec<TopicIdPartitions> {

@@ -3,19 +3,18 @@
 
 use crate::options::args::{Args, GroupProtocol};
 use crate::workers::layout::Layout;
+use client::{ClientError, Membership};
 use client::{Connection, Settings, committed_offsets, find_coordinator, open_any};
 use model::{ErrorCode, TopicId};
 use runtime::timer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use wire::ApiKey;
-use wire::consumer_protocol::{assignment, partitions_of, subscription, topics_of};
+use wire::consumer_protocol::partitions_of;
+use wire::messages::Message;
 use wire::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupProtocol, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, LeavingMember, OffsetCommitPartition,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic, OffsetFetchTopic,
-    SyncGroupAssignment, SyncGroupRequest, SyncGroupResponse,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse,
+    OffsetCommitResponse, OffsetFetchTopic, SyncGroupResponse,
 };
 
 /// Kafka's name of the assignor.
@@ -26,7 +25,7 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// A member and its connection to the group's coordinator.
 pub(crate) struct Member {
-    pub(crate) group_id: String,
+    pub(super) membership: Membership,
     protocol: GroupProtocol,
     pub(super) layout: Arc<Layout>,
     bootstrap: String,
@@ -35,9 +34,6 @@ pub(crate) struct Member {
     heartbeat_interval_ms: u64,
     pub(super) rebalance_timeout_ms: i32,
     pub(super) coordinator: Option<Connection>,
-    pub(super) member_id: String,
-    /// Its epoch, in the consumer protocol.
-    pub(super) generation_id: i32,
     pub(super) led: Led,
 }
 
@@ -70,7 +66,7 @@ impl Member {
         layout: Arc<Layout>,
     ) -> Self {
         Self {
-            group_id,
+            membership: Membership::new(group_id),
             protocol: args.group_protocol,
             layout,
             bootstrap,
@@ -79,8 +75,6 @@ impl Member {
             heartbeat_interval_ms: args.heartbeat_interval_ms,
             rebalance_timeout_ms: args.max_poll_interval_ms,
             coordinator: None,
-            member_id: String::new(),
-            generation_id: -1,
             led: Led::default(),
         }
     }
@@ -101,7 +95,8 @@ impl Member {
     pub(super) async fn coordinator(&mut self) -> Result<&mut Connection, Stop> {
         if self.coordinator.as_ref().is_none_or(Connection::is_due_for_renewal) {
             let (mut first, _) = open_any(&self.bootstrap, &self.settings).await.map_err(lost)?;
-            let found = find_coordinator(&mut first, &self.group_id).await.map_err(lost)?;
+            let found =
+                find_coordinator(&mut first, &self.membership.group_id).await.map_err(lost)?;
             let address = found.map_err(|error| self.stop(error))?;
             self.coordinator =
                 Some(Connection::open(&address, &self.settings).await.map_err(lost)?);
@@ -111,18 +106,17 @@ impl Member {
 
     pub(super) fn stop(&mut self, error: ErrorCode) -> Stop {
         match error {
-            ErrorCode::RebalanceInProgress => Stop::Rejoin,
-            ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => {
-                if error == ErrorCode::UnknownMemberId {
-                    self.member_id.clear();
+            _ if self.membership.must_rejoin_after(error) => {
+                if error != ErrorCode::RebalanceInProgress {
+                    self.membership.generation_id = -1;
                 }
-                self.generation_id = -1;
                 Stop::Rejoin
             }
             error if error.is_retriable() => Stop::Lost(error.name().to_owned()),
             error => {
-                let group = format!("group {}", self.group_id);
-                let refusal = self.coordinator.as_ref().map(|c| c.refusal("Read", &group, error));
+                let group = format!("group {}", self.membership.group_id);
+                let refusal =
+                    self.coordinator.as_ref().map(|c| c.refusal("Read", &group, error).into());
                 Stop::Fatal(refusal.unwrap_or_else(|| format!("{group}: {}", error.name())))
             }
         }
@@ -154,70 +148,32 @@ impl Member {
         Ok(None)
     }
 
-    fn join_request(&self) -> JoinGroupRequest {
-        let topics: Vec<&str> = self.layout.topics.iter().map(String::as_str).collect();
-        let metadata = subscription(&topics);
-        JoinGroupRequest {
-            group_id: self.group_id.clone(),
-            session_timeout_ms: self.session_timeout_ms,
-            rebalance_timeout_ms: self.rebalance_timeout_ms,
-            member_id: self.member_id.clone(),
-            protocol_type: "consumer".to_owned(),
-            protocols: vec![JoinGroupProtocol { name: RANGE.to_owned(), metadata }],
-            ..Default::default()
-        }
+    /// Sends a request that the coordinator holds until the other members have sent theirs.
+    async fn send_held<Q: Message, A: Message>(&mut self, request: &Q) -> Result<A, Stop> {
+        let limit = Duration::from_millis(self.rebalance_timeout_ms as u64) + JOIN_GRACE;
+        let connection = self.coordinator().await?;
+        let version = connection.version(Q::KEY, Q::KEY.api().version_max);
+        let version = version.map_err(|why| Stop::Fatal(why.into()))?;
+        connection.ask_within(request, version, limit).await.map_err(lost)
     }
 
     async fn try_join(&mut self) -> Result<Vec<usize>, Stop> {
-        let request = self.join_request();
-        let limit = Duration::from_millis(self.rebalance_timeout_ms as u64) + JOIN_GRACE;
-        let connection = self.coordinator().await?;
-        let max = ApiKey::JoinGroup.api().version_max;
-        let version = connection.version(ApiKey::JoinGroup, max).map_err(Stop::Fatal)?;
-        let joined: JoinGroupResponse =
-            connection.ask_within(&request, version, limit).await.map_err(lost)?;
-        match ErrorCode::from_code(joined.error_code) {
+        let topics: Vec<&str> = self.layout.topics.iter().map(String::as_str).collect();
+        let timeouts = (self.session_timeout_ms, self.rebalance_timeout_ms);
+        let request = self.membership.join_request(&topics, &[RANGE], timeouts);
+        let mut joined: JoinGroupResponse = self.send_held(&request).await?;
+        match self.membership.on_joined(&joined) {
             ErrorCode::None => {}
-            ErrorCode::MemberIdRequired => {
-                self.member_id = joined.member_id;
-                return Err(Stop::Rejoin);
-            }
+            ErrorCode::MemberIdRequired => return Err(Stop::Rejoin),
             error => return Err(self.stop(error)),
         }
-        (self.member_id, self.generation_id) = (joined.member_id, joined.generation_id);
-        let mut assignments = Vec::new();
-        if joined.leader == self.member_id && !joined.skip_assignment {
-            // Whoever is subscribed to something else is none of ours.
-            let ours = |metadata: &[u8]| {
-                let theirs = topics_of(metadata).unwrap_or_default();
-                self.layout.topics.iter().all(|topic| theirs.contains(topic))
-            };
-            let members: Vec<String> = joined
-                .members
-                .iter()
-                .filter(|member| ours(&member.metadata))
-                .map(|member| member.member_id.clone())
-                .collect();
-            for (member_id, by_topic) in assign_range(&members, &self.layout) {
-                assignments
-                    .push(SyncGroupAssignment { member_id, assignment: assignment(&by_topic) });
-            }
-        }
-        let request = SyncGroupRequest {
-            group_id: self.group_id.clone(),
-            generation_id: self.generation_id,
-            member_id: self.member_id.clone(),
-            protocol_type: Some("consumer".to_owned()),
-            protocol_name: Some(RANGE.to_owned()),
-            assignments,
-            ..Default::default()
-        };
-        let connection = self.coordinator().await?;
-        let version = connection
-            .version(ApiKey::SyncGroup, ApiKey::SyncGroup.api().version_max)
-            .map_err(Stop::Fatal)?;
-        let synced: SyncGroupResponse =
-            connection.ask_within(&request, version, limit).await.map_err(lost)?;
+        // A response before version 7 does not name the assignor.
+        joined.protocol_name = Some(RANGE.to_owned());
+        let count =
+            |(number, topic): (usize, &String)| (topic.clone(), self.layout.span_of(number).1);
+        let counts = self.layout.topics.iter().enumerate().map(count).collect();
+        let request = self.membership.sync_request(joined, &counts);
+        let synced: SyncGroupResponse = self.send_held(&request).await?;
         match ErrorCode::from_code(synced.error_code) {
             ErrorCode::None => {
                 let assigned = partitions_of(&synced.assignment);
@@ -242,7 +198,7 @@ impl Member {
             ..Default::default()
         });
         let asked = Some(asked.collect());
-        let group = self.group_id.clone();
+        let group = self.membership.group_id.clone();
         let connection = self.coordinator().await.map_err(said)?;
         let found = committed_offsets(connection, &group, asked).await?;
         let topics = found.map_err(|error| format!("offset fetch {}", error.name()))?;
@@ -259,29 +215,11 @@ impl Member {
 
     /// Keeps these positions. An error is told; the next commit tries again.
     pub(crate) async fn commit(&mut self, positions: &[(usize, i64)]) -> Result<(), String> {
-        let partition = |(index, offset): (i32, i64)| OffsetCommitPartition {
-            partition_index: index,
-            committed_offset: offset,
-            committed_metadata: Some(String::new()),
-            ..Default::default()
-        };
         if positions.is_empty() {
             return Ok(());
         }
-        let request = OffsetCommitRequest {
-            group_id: self.group_id.clone(),
-            generation_id: self.generation_id,
-            member_id: self.member_id.clone(),
-            topics: by_topic(&self.layout, positions.iter().copied())
-                .into_iter()
-                .map(|(name, partitions)| OffsetCommitTopic {
-                    name: name.to_owned(),
-                    partitions: partitions.into_iter().map(partition).collect(),
-                    ..Default::default()
-                })
-                .collect(),
-            ..Default::default()
-        };
+        let request =
+            self.membership.commit_request(by_topic(&self.layout, positions.iter().copied()));
         let connection = self.coordinator().await.map_err(said)?;
         let response: OffsetCommitResponse = connection.ask(&request).await?;
         let failed = response
@@ -297,12 +235,7 @@ impl Member {
 
     /// A sign of life; false: the assignment is not valid any more.
     pub(crate) async fn heartbeat(&mut self) -> Result<bool, String> {
-        let request = HeartbeatRequest {
-            group_id: self.group_id.clone(),
-            generation_id: self.generation_id,
-            member_id: self.member_id.clone(),
-            ..Default::default()
-        };
+        let request = self.membership.heartbeat_request();
         let beat = match self.protocol {
             GroupProtocol::Classic => self.beat(&request).await,
             GroupProtocol::Consumer | GroupProtocol::Share => {
@@ -335,21 +268,15 @@ impl Member {
         if self.protocol == GroupProtocol::Consumer {
             return self.leave_led().await;
         }
-        let member_id = std::mem::take(&mut self.member_id);
-        let leaving = LeavingMember { member_id: member_id.clone(), ..Default::default() };
-        let request = LeaveGroupRequest {
-            group_id: self.group_id.clone(),
-            member_id,
-            members: vec![leaving],
-        };
+        let request = self.membership.leave_request();
         if let Some(mut connection) = self.coordinator.take() {
             let _ = connection.ask::<_, LeaveGroupResponse>(&request).await;
         }
     }
 }
 
-pub(super) fn lost(why: String) -> Stop {
-    Stop::Lost(why)
+pub(super) fn lost(why: ClientError) -> Stop {
+    Stop::Lost(why.into())
 }
 
 fn said(stop: Stop) -> String {
@@ -370,47 +297,4 @@ fn by_topic<T>(
         by_topic.entry(topic).or_default().push((partition, what));
     }
     by_topic
-}
-
-/// The range assignor: in each topic, members in order get neighbouring partitions, the first ones
-/// one more where it does not come out even.
-fn assign_range(members: &[String], layout: &Layout) -> Vec<(String, BTreeMap<String, Vec<i32>>)> {
-    let mut sorted = members.to_vec();
-    sorted.sort();
-    let count = sorted.len().max(1) as i32;
-    let mut assigned: Vec<_> = sorted.into_iter().map(|member| (member, BTreeMap::new())).collect();
-    for (number, topic) in layout.topics.iter().enumerate() {
-        let partitions = layout.span_of(number).1 as i32;
-        let (each, more) = (partitions / count, partitions % count);
-        let mut next = 0;
-        for (number, (_, topics)) in assigned.iter_mut().enumerate() {
-            let take = each + i32::from((number as i32) < more);
-            let theirs: Vec<i32> = (next..next + take).collect();
-            next += take;
-            topics.insert(topic.clone(), theirs);
-        }
-    }
-    assigned
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use client::TopicView;
-
-    #[test]
-    fn ranges_cover_every_partition_once() {
-        let members = ["c", "a", "b"].map(str::to_owned);
-        let view = |name: &str, count: usize| TopicView {
-            name: name.to_owned(),
-            leaders: vec![String::new(); count],
-        };
-        let layout = Layout::new(vec![view("x", 7), view("y", 2)]);
-        let assigned = assign_range(&members, &layout);
-        let expected =
-            [("a", vec![0, 1, 2], vec![0]), ("b", vec![3, 4], vec![1]), ("c", vec![5, 6], vec![])];
-        for ((member, topics), (name, x, y)) in assigned.iter().zip(expected) {
-            assert_eq!((member.as_str(), &topics["x"], &topics["y"]), (name, &x, &y));
-        }
-    }
 }

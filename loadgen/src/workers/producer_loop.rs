@@ -131,7 +131,7 @@ async fn identity_at(address: &str, settings: &Settings) -> Result<model::Produc
             id: model::ProducerId(answer.producer_id),
             epoch: answer.producer_epoch,
         }),
-        error => Err(connection.refusal("IdempotentWrite", "to the cluster", error)),
+        error => Err(connection.refusal("IdempotentWrite", "to the cluster", error).into()),
     }
 }
 

@@ -75,7 +75,7 @@ pub(crate) async fn read(
         });
         for error in [top.map_err(malformed)?, refused] {
             if error != ErrorCode::None {
-                return Err(connection.refusal("Read", &format!("topic {topic}"), error));
+                return Err(connection.refusal("Read", &format!("topic {topic}"), error).into());
             }
         }
         empty = if offset == before { empty + 1 } else { 0 };

@@ -125,7 +125,8 @@ impl Consumer {
             }
             let (me, outcome) = (Rc::clone(self), Rc::clone(outcome));
             let (working, topics) = (Rc::clone(working), member.led.topics.clone());
-            let (group, id) = (member.group_id.clone(), member.member_id.clone());
+            let (group, id) =
+                (member.membership.group_id.clone(), member.membership.member_id.clone());
             working.running.set(working.running.get() + 1);
             runtime::spawn(async move {
                 me.share_with(&leader, (&group, &id), &topics, &working, &outcome).await;
@@ -186,7 +187,7 @@ impl Consumer {
                 let connection = connection.as_mut().expect("made above");
                 connection.ask::<_, ShareFetchResponse>(&request).await
             };
-            let result = fetched.await.and_then(|answer| {
+            let result = fetched.await.map_err(String::from).and_then(|answer| {
                 self.on_share_response(answer, topics, &mut session, &mut scratch, working, outcome)
             });
             if is_last {
@@ -326,7 +327,7 @@ impl Member {
             };
             let resource = IncrementalConfigsResource {
                 resource_type: RESOURCE_GROUP,
-                resource_name: self.group_id.clone(),
+                resource_name: self.membership.group_id.clone(),
                 configs: vec![config],
             };
             let request =
@@ -348,7 +349,7 @@ impl Member {
             AlterShareOffsetsTopic { topic_name: name.clone(), partitions: partitions.collect() }
         };
         let request = AlterShareGroupOffsetsRequest {
-            group_id: self.group_id.clone(),
+            group_id: self.membership.group_id.clone(),
             topics: self.layout.topics.iter().map(topic).collect(),
         };
         let connection = self.coordinator().await?;
@@ -362,15 +363,15 @@ impl Member {
 
     /// One heartbeat. True if the member is to fetch from something else now.
     async fn beat_in_share_group(&mut self) -> Result<bool, Stop> {
-        if self.member_id.is_empty() {
-            self.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());
-            self.generation_id = BEGINS;
+        if self.membership.member_id.is_empty() {
+            self.membership.member_id = format!("{:016x}{:016x}", random::seed(), random::seed());
+            self.membership.generation_id = BEGINS;
         }
-        let joins = self.generation_id == BEGINS;
+        let joins = self.membership.generation_id == BEGINS;
         let request = ShareGroupHeartbeatRequest {
-            group_id: self.group_id.clone(),
-            member_id: self.member_id.clone(),
-            member_epoch: self.generation_id,
+            group_id: self.membership.group_id.clone(),
+            member_id: self.membership.member_id.clone(),
+            member_epoch: self.membership.generation_id,
             rack_id: None,
             subscribed_topic_names: joins.then(|| self.layout.topics.clone()),
         };
@@ -379,12 +380,12 @@ impl Member {
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {}
             ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch => {
-                self.generation_id = BEGINS;
+                self.membership.generation_id = BEGINS;
                 return Err(Stop::Rejoin);
             }
             error => return Err(self.stop(error)),
         }
-        self.generation_id = answer.member_epoch;
+        self.membership.generation_id = answer.member_epoch;
         self.led.interval_ms = u64::try_from(answer.heartbeat_interval_ms).unwrap_or(0).max(1);
         let Some(assignment) = answer.assignment else { return Ok(false) };
         let slots = self.slots_of(&assignment.topic_partitions);
@@ -395,8 +396,8 @@ impl Member {
 
     async fn leave_share_group(&mut self) {
         let request = ShareGroupHeartbeatRequest {
-            group_id: self.group_id.clone(),
-            member_id: std::mem::take(&mut self.member_id),
+            group_id: self.membership.group_id.clone(),
+            member_id: std::mem::take(&mut self.membership.member_id),
             member_epoch: ENDS,
             ..Default::default()
         };

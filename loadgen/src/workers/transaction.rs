@@ -186,7 +186,7 @@ impl Transactions {
                         let id = format!("transactional id {}", self.id);
                         let coordinator = self.coordinator.borrow();
                         let refusal = coordinator.as_ref().map(|c| c.refusal("Write", &id, error));
-                        return Err(refusal.unwrap_or_else(|| error.name()));
+                        return Err(refusal.map_or_else(|| error.name(), String::from));
                     }
                 },
                 Err(why) => why,

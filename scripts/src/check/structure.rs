@@ -22,7 +22,7 @@ const LONG_FUNCTIONS: &[(&str, usize)] =
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine/broker",
-        "observe quotas network fetch partitions shard cluster replication remote_storage scrub \
+        "error observe quotas network fetch partitions shard cluster replication remote_storage scrub \
          metadata coordinators share_groups shadow remote_storage::state_snapshots \
          remote_storage::restore api server",
     ),

@@ -63,8 +63,9 @@ async fn query_controller(address: &str, settings: &Settings) -> Result<Controll
 /// Connects to a broker and authenticates.
 pub(super) async fn broker(address: &str, settings: &Settings) -> Result<(), String> {
     let limit = limit(settings);
-    let timed_out = || Err(format!("{address} did not respond within {limit:?}"));
-    within(limit, Connection::open(address, settings)).await.unwrap_or_else(timed_out).map(drop)
+    let timed_out = || format!("{address} did not respond within {limit:?}");
+    within(limit, Connection::open(address, settings)).await.ok_or_else(timed_out)??;
+    Ok(())
 }
 
 /// Prints a warning if the broker at `address` reaches no controller.

@@ -37,6 +37,12 @@ impl From<String> for DescribeError {
     }
 }
 
+impl From<client::ClientError> for DescribeError {
+    fn from(error: client::ClientError) -> Self {
+        error.to_string().into()
+    }
+}
+
 impl From<DescribeError> for String {
     fn from(error: DescribeError) -> Self {
         error.message

@@ -91,7 +91,7 @@ pub(super) async fn read(
         match timer::before(Some(deadline), reader.poll()).await {
             Some(Ok(fetched)) => fetched.into_iter().for_each(|one| scan.add(one, &mut reader)),
             Some(Err(why)) => {
-                scan.page.error = Some(why);
+                scan.page.error = Some(why.into());
                 break "error";
             }
             None => break "time",

@@ -1,6 +1,7 @@
 //! Finding the controller that is active: any of them knows it (KIP-919).
 
 use crate::shard::shard::Shard;
+use client::{ClientError, ErrorKind};
 use client::{Connection, Security, Settings, within};
 use model::{ErrorCode, LeaderEpoch};
 use std::rc::Rc;
@@ -38,10 +39,11 @@ pub(crate) fn settings_by(shard: &Shard, security: &Arc<Security>) -> Settings {
 ///
 /// # Errors
 /// None of them answers, none is active at the moment, or they are of another cluster.
-pub(crate) async fn open(shard: &Shard) -> Result<Connection, String> {
+pub(crate) async fn open(shard: &Shard) -> Result<Connection, ClientError> {
     match open_any(shard).await? {
         (connection, cluster_id) if is_own(shard, &cluster_id) => Ok(connection),
-        (_, cluster_id) => Err(format!("the controllers belong to another cluster, {cluster_id}")),
+        (_, cluster_id) => Err(ErrorKind::WrongNode
+            .with(format!("the controllers belong to another cluster, {cluster_id}"))),
     }
 }
 
@@ -49,7 +51,7 @@ pub(crate) async fn open(shard: &Shard) -> Result<Connection, String> {
 ///
 /// # Errors
 /// None of them answers, or none is active at the moment.
-pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), String> {
+pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), ClientError> {
     let known = shard.membership.controller.borrow().clone();
     if let Some(address) = known {
         match describe(shard, &address).await {
@@ -63,7 +65,8 @@ pub(crate) async fn open_any(shard: &Shard) -> Result<(Connection, String), Stri
     let (connection, told) = describe(shard, &address).await?;
     // Who is named may be gone, and another program there. Most requests name no cluster: it would decide them.
     if told.cluster_id != cluster_id {
-        return Err(format!("{address} is no longer a controller of cluster {cluster_id}"));
+        return Err(ErrorKind::WrongNode
+            .with(format!("{address} is no longer a controller of cluster {cluster_id}")));
     }
     *shard.membership.controller_speaks.borrow_mut() = Arc::new(connection.versions().clone());
     *shard.membership.controller.borrow_mut() = Some(address);
@@ -80,7 +83,7 @@ pub(crate) fn fetch(
     leader_epoch: i32,
     (fetch_offset, last_fetched_epoch): (i64, i32),
     max_wait_ms: i32,
-) -> Result<(LogFetchRequest, i16), String> {
+) -> Result<(LogFetchRequest, i16), ClientError> {
     const VERSION: i16 = 17;
     const BYTES_MAX: i32 = 8 * 1024 * 1024;
     let partition = LogFetchPartition {
@@ -129,13 +132,13 @@ pub(crate) fn forget(shard: &Shard) {
 ///
 /// # Errors
 /// As `open_any`.
-pub(crate) async fn find(shard: &Shard) -> Result<(String, String), String> {
+pub(crate) async fn find(shard: &Shard) -> Result<(String, String), ClientError> {
     let member = shard.node.config.member.as_ref().expect("only members ask controllers");
     let known = Arc::clone(&shard.membership.controllers.borrow());
     let mut servers: Vec<&str> = known.iter().map(String::as_str).collect();
     let set = member.controllers.split(',').map(str::trim);
     servers.extend(set.filter(|server| !known.iter().any(|known| known == server)));
-    let mut last = String::new();
+    let mut last = ErrorKind::Unavailable.with("");
     // One that is away must not keep the others from being asked; one that is far away needs longer.
     for patience in [ANSWER_SOON, ANSWER_WITHIN] {
         let mut strangers = 0;
@@ -146,10 +149,14 @@ pub(crate) async fn find(shard: &Shard) -> Result<(String, String), String> {
                     if is_own(shard, &found.1) || strangers == servers.len() {
                         return Ok(found);
                     }
-                    last = format!("{server} belongs to another cluster, {}", found.1);
+                    last = ErrorKind::WrongNode
+                        .with(format!("{server} belongs to another cluster, {}", found.1));
                 }
                 Some(Err(why)) => last = why,
-                None => last = format!("{server} did not respond within {patience:?}"),
+                None => {
+                    last = ErrorKind::TimedOut
+                        .with(format!("{server} did not respond within {patience:?}"))
+                }
             }
         }
     }
@@ -165,34 +172,37 @@ fn is_own(shard: &Shard, cluster_id: &str) -> bool {
 async fn describe(
     shard: &Shard,
     server: &str,
-) -> Result<(Connection, DescribeClusterResponse), String> {
+) -> Result<(Connection, DescribeClusterResponse), ClientError> {
     let mut connection = Connection::open(server, &settings(shard)).await?;
     let asked = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let told: DescribeClusterResponse = connection.ask(&asked).await?;
     if told.error_code != 0 {
         let why = told.error_message.unwrap_or_default();
         if told.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-            return Err(format!("{server} rejects this broker: {why}"));
+            return Err(ErrorKind::Broker(ErrorCode::ClusterAuthorizationFailed)
+                .with(format!("{server} rejects this broker: {why}")));
         }
-        return Err(format!(
+        return Err(ErrorKind::WrongNode.with(format!(
             "{server} is not a controller: {why}; set controller.quorum.bootstrap.servers to \
              listeners in controller.listener.names"
-        ));
+        )));
     }
     Ok((connection, told))
 }
 
-async fn ask(shard: &Shard, server: &str) -> Result<(String, String), String> {
+async fn ask(shard: &Shard, server: &str) -> Result<(String, String), ClientError> {
     let (_, told) = describe(shard, server).await?;
     if told.brokers.is_empty() {
-        return Err(format!(
+        return Err(ErrorKind::Unavailable.with(format!(
             "{server} reports no registered controller; if this persists, the cluster's \
              metadata.version is below 3.7-IV0 and must be upgraded (kafka-features.sh upgrade \
              --release-version ...)"
-        ));
+        )));
     }
     let active = told.brokers.iter().find(|node| node.broker_id == told.controller_id);
-    let active = active.ok_or_else(|| format!("{server} reports no active controller"))?;
+    let active = active.ok_or_else(|| {
+        ErrorKind::Unavailable.with(format!("{server} reports no active controller"))
+    })?;
     let address = |node: &DescribeClusterBroker| format!("{}:{}", node.host, node.port);
     if is_own(shard, &told.cluster_id) {
         let all = told.brokers.iter().map(address).collect();

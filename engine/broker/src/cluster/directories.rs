@@ -5,6 +5,7 @@ use crate::cluster::controllers;
 use crate::partitions::hosted_partition::Host;
 use crate::shard::partition_watch::PartitionWatch;
 use crate::shard::shard::Shard;
+use client::ClientError;
 use config::logging::{info, warning};
 use metadata::image::{MetadataImage, NOBODY, PartitionImage, TopicImage};
 use model::{BrokerId, ErrorCode, TopicId, TopicPartition};
@@ -177,7 +178,7 @@ async fn moved(
     moved
 }
 
-async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), String> {
+async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), ClientError> {
     let mut directories: BTreeMap<TopicId, BTreeMap<TopicId, Vec<AssignedPartition>>> =
         BTreeMap::new();
     for &(id, directory) in moved {
@@ -199,6 +200,6 @@ async fn tell(shard: &Shard, moved: &[(TopicPartition, TopicId)]) -> Result<(), 
     match ErrorCode::from_code(answer.error_code) {
         // One that is refused has changed: new metadata comes.
         ErrorCode::None => Ok(()),
-        error => Err(error.name().to_owned()),
+        error => Err(error.into()),
     }
 }

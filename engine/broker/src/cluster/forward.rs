@@ -6,6 +6,7 @@ use crate::shard::response::Outcome;
 use crate::shard::shard::Shard;
 use auth::ANONYMOUS;
 use client::Connection;
+use client::{ClientError, ErrorKind};
 use config::logging::warning_of;
 use controller::Requester;
 use metadata::changes::{NewTopic, Refusal};
@@ -76,8 +77,8 @@ pub(crate) fn goes_on(shard: &Shard, key: ApiKey) -> bool {
 /// Asks with `ask`, of another controller if one is not active any more, until there is an answer or no time left.
 async fn patiently<T>(
     shard: &Rc<Shard>,
-    ask: impl AsyncFn(&mut Connection) -> Result<T, String>,
-) -> Result<T, String> {
+    ask: impl AsyncFn(&mut Connection) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
     let until = clock::now() + WITHIN;
     loop {
         let asked = match controllers::open(shard).await {
@@ -102,7 +103,7 @@ async fn hear_of_it(shard: &Shard, connection: &mut Connection) {
     let request = DescribeQuorumRequest::of_metadata();
     let Ok(version) = connection.version(ApiKey::DescribeQuorum, 0) else { return };
     let asked = connection.ask_within(&request, version, HEARD_WITHIN).await;
-    let Ok(told): Result<DescribeQuorumResponse, String> = asked else { return };
+    let Ok(told): Result<DescribeQuorumResponse, ClientError> = asked else { return };
     let committed = told.metadata().map_or(0, |one| one.high_watermark);
     let is_behind = || shard.node.metadata_end.load(Ordering::Relaxed) < committed;
     while is_behind() && clock::now() < until && !shard.stopping.get() {
@@ -140,10 +141,10 @@ pub(crate) async fn forward(shard: &Rc<Shard>, key: ApiKey, request: &Request) -
             hear_of_it(shard, connection).await;
         }
         match ErrorCode::from_code(answer.error_code) {
-            ErrorCode::None => Ok(Ok(answer.response_data.ok_or("the response is empty")?)),
-            error if error == ErrorCode::NotController || error.is_retriable() => {
-                Err(error.name().to_owned())
-            }
+            ErrorCode::None => Ok(Ok(answer
+                .response_data
+                .ok_or_else(|| ErrorKind::Malformed.with("the response is empty"))?)),
+            error if error == ErrorCode::NotController || error.is_retriable() => Err(error.into()),
             error => Ok(Err(error)),
         }
     };
@@ -217,7 +218,7 @@ async fn create_as(
     connection: &mut Connection,
     request: &CreateTopicsRequest,
     version: i16,
-) -> Result<CreateTopicsResponse, String> {
+) -> Result<CreateTopicsResponse, ClientError> {
     let (Requester { identity, client_id, .. }, mut frame) = (client, Vec::new());
     begin_request(&mut frame, ApiKey::CreateTopics, version, 0, client_id);
     request.encode(&mut frame, version);
@@ -227,11 +228,11 @@ async fn create_as(
     let response: EnvelopeResponse =
         connection.ask_within(&envelope, envelope_version, WITHIN).await?;
     if response.error_code != 0 {
-        return Err(ErrorCode::from_code(response.error_code).name());
+        return Err(ErrorCode::from_code(response.error_code).into());
     }
     read_response_header(&response.response_data.unwrap_or_default(), ApiKey::CreateTopics, version)
         .and_then(|(_, mut body)| CreateTopicsResponse::decode(&mut body, version))
-        .map_err(|error| error.to_string())
+        .map_err(|error| ErrorKind::Malformed.with(error.to_string()))
 }
 
 /// Has the controller make these topics, and waits until this broker has heard of them. One result each.
@@ -243,7 +244,7 @@ pub(crate) async fn make(
     // This broker has authorized the client, so the controller needs to know it only for quotas.
     let client = client.filter(|_| !shard.image().secured.quotas.is_empty());
     let request = CreateTopicsRequest { topics, timeout_ms: 10_000, validate_only: false };
-    let ask = async |connection: &mut Connection| -> Result<CreateTopicsResponse, String> {
+    let ask = async |connection: &mut Connection| -> Result<CreateTopicsResponse, ClientError> {
         let version = connection.version(ApiKey::CreateTopics, 7)?;
         let answer: CreateTopicsResponse = match client {
             Some(client) => create_as(client, connection, &request, version).await?,
@@ -253,7 +254,8 @@ pub(crate) async fn make(
         let is_active =
             |told: &CreatableTopicResult| told.error_code != ErrorCode::NotController.code();
         if !answer.topics.iter().all(is_active) {
-            return Err("the controller is no longer active".to_owned());
+            return Err(ErrorKind::Broker(ErrorCode::NotController)
+                .with("the controller is no longer active"));
         }
         hear_of_it(shard, connection).await;
         Ok(answer)
@@ -261,7 +263,7 @@ pub(crate) async fn make(
     let answer = match patiently(shard, ask).await {
         Ok(answer) => answer,
         Err(why) => {
-            return vec![Err((ErrorCode::RequestTimedOut, why)); request.topics.len()];
+            return vec![Err((ErrorCode::RequestTimedOut, why.into())); request.topics.len()];
         }
     };
     let result = |new: &CreatableTopic| {

@@ -45,7 +45,8 @@ impl Member {
         self.known_as_of.get() >= self.back_at.get()
     }
 
-    pub(crate) fn fail(&self, why: String) {
+    pub(crate) fn fail(&self, why: impl Into<String>) {
+        let why = why.into();
         self.failure.borrow_mut().get_or_insert(why);
         self.changed.notify();
     }

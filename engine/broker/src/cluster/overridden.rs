@@ -6,6 +6,7 @@
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
 use crate::shard::shard::Shard;
+use client::ClientError;
 use config::logging::{info, warning};
 use metadata::alterations::{RESOURCE_BROKER, SET, overridden_on_broker, setting_of};
 use model::ErrorCode;
@@ -78,7 +79,7 @@ async fn apply_raised_min_isr(shard: &Shard, in_force: Option<&String>) -> Optio
     is_raised.then_some(configured)
 }
 
-async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), String> {
+async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), ClientError> {
     let value = Some(value.to_string());
     let resource = IncrementalConfigsResource {
         resource_type: RESOURCE_BROKER,
@@ -91,7 +92,7 @@ async fn set_min_isr(shard: &Shard, value: i32) -> Result<(), String> {
         controllers::open(shard).await?.ask(&request).await?;
     match response.responses.first().map(|result| ErrorCode::from_code(result.error_code)) {
         Some(ErrorCode::None) => Ok(()),
-        error => Err(error.unwrap_or(ErrorCode::UnknownServerError).name()),
+        error => Err(error.unwrap_or(ErrorCode::UnknownServerError).into()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::cluster::controllers::settings_by;
 use crate::shard::shard::Shard;
+use client::{ClientError, ErrorKind};
 use client::{Connection, within};
 use metadata::image::NOBODY;
 use model::{BrokerId, ErrorCode, Offset, TopicId, TopicName, TopicPartition, TopicRef};
@@ -59,7 +60,7 @@ pub(crate) async fn ask<Q: Message, A: Message>(
     broker: BrokerId,
     request: &Q,
     version_max: i16,
-) -> Result<A, String> {
+) -> Result<A, ClientError> {
     // Produces seldom come here, and each has the memory for all that it may have to do.
     Box::pin(ask_now(shard, broker, request, version_max)).await
 }
@@ -69,7 +70,7 @@ async fn ask_now<Q: Message, A: Message>(
     broker: BrokerId,
     request: &Q,
     version_max: i16,
-) -> Result<A, String> {
+) -> Result<A, ClientError> {
     let address = address_of(shard, broker)?;
     let spare = shard.membership.peers.borrow_mut().get_mut(&broker).and_then(Vec::pop);
     // Another broker may be where this one was.
@@ -87,20 +88,21 @@ async fn ask_now<Q: Message, A: Message>(
     ask_on(shard, (address, connection), broker, request, version_max).await
 }
 
-fn address_of(shard: &Shard, broker: BrokerId) -> Result<String, String> {
+fn address_of(shard: &Shard, broker: BrokerId) -> Result<String, ClientError> {
     let member = shard.node.config.member.as_ref().expect("only members have peers");
     let image = shard.image();
     let known = image.brokers.get(&broker).filter(|known| !known.is_fenced);
     let at = known.and_then(|known| known.endpoints.get(&member.listener));
-    let (host, port) = at.ok_or_else(|| format!("broker {broker} is not available"))?;
+    let (host, port) =
+        at.ok_or_else(|| ErrorKind::Unavailable.with(format!("broker {broker} is not available")))?;
     Ok(format!("{host}:{port}"))
 }
 
-async fn connect(shard: &Shard, broker: BrokerId) -> Result<Connection, String> {
+async fn connect(shard: &Shard, broker: BrokerId) -> Result<Connection, ClientError> {
     connect_to(shard, &address_of(shard, broker)?).await
 }
 
-async fn connect_to(shard: &Shard, address: &str) -> Result<Connection, String> {
+async fn connect_to(shard: &Shard, address: &str) -> Result<Connection, ClientError> {
     let member = shard.node.config.member.as_ref().expect("only members have peers");
     let mut connection = Connection::open(address, &settings_by(shard, &member.to_brokers)).await?;
     // Markers name topics, not their ids: another cluster would write them into its own.
@@ -116,7 +118,7 @@ pub(crate) async fn topic_ids(
     connection: &mut Connection,
     cluster_id: &str,
     names: &[&TopicName],
-) -> Result<BTreeSet<TopicId>, String> {
+) -> Result<BTreeSet<TopicId>, ClientError> {
     let named = |name: &&TopicName| MetadataRequestTopic {
         name: Some(name.to_string()),
         ..Default::default()
@@ -129,9 +131,9 @@ pub(crate) async fn topic_ids(
     let told: MetadataResponse = connection.ask(&request).await?;
     match told.cluster_id.unwrap_or_default() {
         there if there == cluster_id => Ok(told.topics.iter().map(|one| one.topic_id).collect()),
-        there => Err(format!(
+        there => Err(ErrorKind::WrongNode.with(format!(
             "the broker at this address belongs to cluster {there}, not to {cluster_id}"
-        )),
+        ))),
     }
 }
 
@@ -142,7 +144,7 @@ async fn ask_on<Q: Message, A: Message>(
     broker: BrokerId,
     request: &Q,
     version_max: i16,
-) -> Result<A, String> {
+) -> Result<A, ClientError> {
     let version = connection.version(Q::KEY, version_max)?;
     let answer = connection.ask_within(request, version, PATIENCE).await?;
     let mut peers = shard.membership.peers.borrow_mut();

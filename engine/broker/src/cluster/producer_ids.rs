@@ -2,6 +2,7 @@
 
 use crate::cluster::controllers;
 use crate::shard::shard::Shard;
+use client::ClientError;
 use config::logging::warning;
 use model::ErrorCode;
 use runtime::timer;
@@ -31,7 +32,7 @@ pub(crate) async fn ask_for_ever(shard: Rc<Shard>) {
     }
 }
 
-async fn ask(shard: &Shard) -> Result<Range<i64>, String> {
+async fn ask(shard: &Shard) -> Result<Range<i64>, ClientError> {
     let (broker_id, broker_epoch) = (shard.node.id().0, shard.node.broker_epoch());
     let request = AllocateProducerIdsRequest { broker_id, broker_epoch };
     let mut connection = controllers::open(shard).await?;
@@ -39,6 +40,6 @@ async fn ask(shard: &Shard) -> Result<Range<i64>, String> {
     let (first, count) = (answer.producer_id_start, i64::from(answer.producer_id_len));
     match ErrorCode::from_code(answer.error_code) {
         ErrorCode::None if count > 0 && first >= 0 => Ok(first..first.saturating_add(count)),
-        error => Err(error.name().to_owned()),
+        error => Err(error.into()),
     }
 }

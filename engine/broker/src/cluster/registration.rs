@@ -2,6 +2,7 @@
 
 use crate::cluster::member::Member;
 use crate::cluster::{controllers, directories};
+use crate::error::BrokerError;
 use crate::shard::shard::Shard;
 use client::Connection;
 use config::logging::{info, warning};
@@ -40,7 +41,7 @@ const HEARS_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The controllers refuse it for good.
-pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
+pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let incarnation = incarnation();
     let previous_epoch = previous_epoch(shard).await?;
     let (mut told_at, mut taken_since) = (Nanos(0), None);
@@ -50,7 +51,7 @@ pub(crate) async fn register(shard: &Rc<Shard>) -> Result<(), String> {
                 // Before anything comes into the directories, and no sooner: a node that brings its topics into a cluster
                 // brings them again at each start until that has committed them.
                 let put = notes::put(&dirs(shard), MEMBER_OF, shard.node.cluster_id()).await;
-                put.map_err(|error| error.to_string())?;
+                put?;
                 // Only now: the controllers have heard of what was lost before. It holds after a crash, too, for a replica
                 // counts with what it has synced; `see_durability` takes it back.
                 // Without a journal a start cannot tell rot from an end that was torn.
@@ -92,7 +93,7 @@ pub(crate) fn dirs(shard: &Shard) -> Vec<&Path> {
 
 /// The epoch of the last run, if everything that it ever said to have is on the disks: else controllers must not count on
 /// it.
-async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, String> {
+async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, BrokerError> {
     for to in 0..shard.mailbox.shards() {
         if shard.call(to, async |shard| is_damaged(&shard)).await {
             return Ok(-1);
@@ -101,10 +102,12 @@ async fn previous_epoch(shard: &Rc<Shard>) -> Result<i64, String> {
     let mut epochs = Vec::new();
     for dir in dirs(shard) {
         let noted = notes::noted(&[dir], STOPPED_IN_EPOCH).await;
-        let noted = noted.map_err(|error| error.to_string())?;
+        let noted = noted?;
         epochs.push(noted.and_then(|epoch| epoch.parse::<i64>().ok()));
     }
-    let first = epochs.first().ok_or("all log directories are offline")?;
+    let first = epochs
+        .first()
+        .ok_or_else(|| BrokerError::Unavailable("all log directories are offline".to_owned()))?;
     Ok(first.filter(|_| epochs.iter().all(|epoch| epoch == first)).unwrap_or(-1))
 }
 
@@ -123,7 +126,7 @@ pub(crate) async fn see_durability(
     shard: &Shard,
     member: &Member,
     image: &MetadataImage,
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     let syncs = |level| matches!(level, Durability::Acks | Durability::Disk);
     let before = shard.image();
     let mut changed = image.changed_topics(&before).into_iter().filter_map(|(_, new)| new);
@@ -132,10 +135,10 @@ pub(crate) async fn see_durability(
         return Ok(());
     }
     // A start asks all of them, so one is enough.
-    let mut removed = Err("all log directories are offline".to_owned());
+    let mut removed = Err(BrokerError::Unavailable("all log directories are offline".to_owned()));
     for dir in dirs(shard) {
         let here = notes::remove(dir, STOPPED_IN_EPOCH).await;
-        removed = removed.or(here.map_err(|error| error.to_string()));
+        removed = removed.or(here.map_err(BrokerError::from));
     }
     removed
 }
@@ -144,7 +147,7 @@ pub(crate) async fn see_durability(
 ///
 /// # Errors
 /// The disk's: the next start is taken for one after a crash.
-pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), String> {
+pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), BrokerError> {
     let epoch = shard.node.broker_epoch();
     if epoch < 0 {
         // It was never registered: what the run before has noted still holds.
@@ -154,31 +157,31 @@ pub(crate) async fn note_clean_stop(shard: &Shard) -> Result<(), String> {
 }
 
 /// Without space the note keeps an older epoch, which the controller takes for an unclean shutdown.
-async fn note_synced_epoch(shard: &Shard, epoch: i64) -> Result<(), String> {
+async fn note_synced_epoch(shard: &Shard, epoch: i64) -> Result<(), BrokerError> {
     match notes::put(&dirs(shard), STOPPED_IN_EPOCH, &epoch.to_string()).await {
         Err(error) if error.is_full() => {
             warning!("The next start will count as one after an unclean shutdown.", error = error);
             Ok(())
         }
-        other => other.map_err(|error| error.to_string()),
+        other => other.map_err(BrokerError::from),
     }
 }
 
 /// Adopts the controllers' cluster id, unless the settings or the log directories have another.
-fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), String> {
+fn check_cluster_id(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
     if let Some(wanted) = shard.node.config.cluster_id.as_ref().filter(|id| *id != cluster_id) {
-        return Err(format!(
+        return Err(BrokerError::Configuration(format!(
             "the controllers belong to cluster {cluster_id}, but weir.cluster.id (CLUSTER_ID) is \
              {wanted}; correct the id or the controller addresses"
-        ));
+        )));
     }
     let own = shard.node.member_of.get_or_init(|| cluster_id.to_owned());
     if own != cluster_id {
-        return Err(format!(
+        return Err(BrokerError::Configuration(format!(
             "log.dirs belongs to cluster {own}, but the controllers belong to cluster \
              {cluster_id}; correct the controller addresses, or give this broker an empty \
              directory"
-        ));
+        )));
     }
     Ok(())
 }
@@ -189,7 +192,7 @@ async fn try_to_register(
     incarnation_id: TopicId,
     previous_broker_epoch: i64,
     taken_since: &mut Option<Nanos>,
-) -> Result<Result<i64, String>, String> {
+) -> Result<Result<i64, BrokerError>, BrokerError> {
     let (node, since) = (&shard.node, taken_since.take().unwrap_or_else(clock::now));
     let (_, cluster_id) = controllers::find(shard).await?;
     if let Err(why) = check_cluster_id(shard, &cluster_id) {
@@ -232,9 +235,12 @@ async fn try_to_register(
             );
             *taken_since = Some(since);
             let has_waited = clock::now() >= since + TAKEN_FOR.max(3 * member.session);
-            if has_waited { Ok(Err(why)) } else { Err(why) }
+            match has_waited {
+                true => Ok(Err(BrokerError::Configuration(why))),
+                false => Err(BrokerError::Unavailable(why)),
+            }
         }
-        ErrorCode::UnsupportedVersion => Ok(Err(format!(
+        ErrorCode::UnsupportedVersion => Ok(Err(BrokerError::Configuration(format!(
             "the controller rejected broker {id}, because the cluster uses a feature level that \
              this version does not support; it supports {}",
             FEATURES
@@ -242,11 +248,15 @@ async fn try_to_register(
                 .map(|(name, min, max)| format!("{name} {min} to {max}"))
                 .collect::<Vec<_>>()
                 .join(", ")
-        ))),
-        error @ (ErrorCode::InvalidRegistration | ErrorCode::InconsistentClusterId) => Ok(Err(
-            format!("the controller rejected broker {id}: {}: {}", error.name(), error.meaning()),
-        )),
-        error => Err(format!("{}: {}", error.name(), error.meaning())),
+        )))),
+        error @ (ErrorCode::InvalidRegistration | ErrorCode::InconsistentClusterId) => {
+            Ok(Err(BrokerError::Configuration(format!(
+                "the controller rejected broker {id}: {}: {}",
+                error.name(),
+                error.meaning()
+            ))))
+        }
+        error => Err((error, format!("{}: {}", error.name(), error.meaning())).into()),
     }
 }
 
@@ -298,7 +308,7 @@ async fn heartbeat(
     shard: &Shard,
     member: &Member,
     connection: &mut Option<Connection>,
-) -> Result<Result<(), String>, String> {
+) -> Result<Result<(), BrokerError>, BrokerError> {
     let connection = match connection {
         Some(connection) => connection,
         None => connection.insert(controllers::open(shard).await?),
@@ -332,12 +342,12 @@ async fn heartbeat(
             member.changed.notify();
             Ok(Ok(()))
         }
-        ErrorCode::StaleBrokerEpoch => Ok(Err(format!(
+        ErrorCode::StaleBrokerEpoch => Ok(Err(BrokerError::Configuration(format!(
             "the registration of broker {} is no longer valid: another process registered with \
              this node.id, or the broker was unregistered",
             shard.node.id()
-        ))),
-        error => Err(format!("{}: {}", error.name(), error.meaning())),
+        )))),
+        error => Err((error, format!("{}: {}", error.name(), error.meaning())).into()),
     }
 }
 

@@ -4,6 +4,7 @@
 
 use crate::cluster::controllers;
 use crate::cluster::registration::dirs;
+use crate::error::BrokerError;
 use crate::shard::shard::Shard;
 use config::logging::warning;
 use model::ErrorCode;
@@ -80,7 +81,7 @@ impl AppliedMetadata {
     }
 
     /// Whether the active controller lacks it. Of what a snapshot stands for that is known only by its end.
-    async fn is_lacked(self, shard: &Shard) -> Result<bool, String> {
+    async fn is_lacked(self, shard: &Shard) -> Result<bool, BrokerError> {
         let (mut connection, mut epoch) = (controllers::open_any(shard).await?.0, self.told_in);
         loop {
             let (request, version) =
@@ -93,7 +94,7 @@ impl AppliedMetadata {
                 return Ok(false);
             }
             let found = answer.responses.pop().and_then(|mut topic| topic.partitions.pop());
-            let found = found.ok_or_else(|| error.name())?;
+            let found = found.ok_or(error)?;
             let (now, snapshot) = (found.current_leader.leader_epoch, found.snapshot_id);
             match ErrorCode::from_code(found.error_code) {
                 ErrorCode::None => {
@@ -106,12 +107,12 @@ impl AppliedMetadata {
                 ErrorCode::FencedLeaderEpoch if now > epoch => epoch = now,
                 // It may also be one that was replaced, and has yet to notice.
                 ErrorCode::UnknownLeaderEpoch => {
-                    return Err(format!(
+                    return Err(BrokerError::Unavailable(format!(
                         "the controllers are in epoch {now}, and {}",
                         self.explain()
-                    ));
+                    )));
                 }
-                error => return Err(error.name()),
+                error => return Err(error.into()),
             }
         }
     }
@@ -121,7 +122,7 @@ impl AppliedMetadata {
 ///
 /// # Errors
 /// They have not.
-pub(crate) async fn check(shard: &Shard) -> Result<(), String> {
+pub(crate) async fn check(shard: &Shard) -> Result<(), BrokerError> {
     let Some(mut seen) = AppliedMetadata::noted(shard).await else { return Ok(()) };
     let mut tell_at = Nanos(0);
     while !seen.is_lost && shard.node.member_of.get().is_some() {
@@ -142,10 +143,10 @@ pub(crate) async fn check(shard: &Shard) -> Result<(), String> {
         }
     }
     match seen.is_lost {
-        true => Err(format!(
+        true => Err(BrokerError::Corrupt(format!(
             "the controllers have lost metadata that was committed: {}",
             seen.explain()
-        )),
+        ))),
         false => Ok(()),
     }
 }

@@ -4,6 +4,7 @@
 //! It runs during startup, before any coordinator loads its partition, on a node that leads all partitions itself.
 //! `coordinator::relocation` decides what to write. A start that is killed or fails repeats the migration.
 
+use crate::error::BrokerError;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::log_walk::walk;
 use crate::shard::shard::Shard;
@@ -46,7 +47,7 @@ pub(crate) async fn migrate(
     catalog: &Catalog,
     dirs: &mut [DataDir],
     forms_cluster: bool,
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     if shard.node.is_shadow() {
         // The source may still use the legacy placement, so the copy is migrated when it is promoted.
         return set_keys_placed(shard, dirs, false).await;
@@ -71,14 +72,14 @@ pub(crate) async fn migrate(
     }
     let failure = match migration.failure {
         Some(failure) => Some(failure),
-        None => set_keys_placed(shard, dirs, true).await.err(),
+        None => set_keys_placed(shard, dirs, true).await.err().map(String::from),
     };
     let Some(failure) = failure else { return Ok(()) };
     let cause = format!("the migration to data format 6 is incomplete: {failure}");
     if forms_cluster {
-        return Err(format!(
+        return Err(BrokerError::Configuration(format!(
             "{cause}; start the node without process.roles, fix the cause, and then form the cluster"
-        ));
+        )));
     }
     error!(
         "The data format migration is incomplete, but no data is lost. Groups and transactional \
@@ -91,10 +92,14 @@ pub(crate) async fn migrate(
     Ok(())
 }
 
-async fn set_keys_placed(shard: &Shard, dirs: &mut [DataDir], placed: bool) -> Result<(), String> {
+async fn set_keys_placed(
+    shard: &Shard,
+    dirs: &mut [DataDir],
+    placed: bool,
+) -> Result<(), BrokerError> {
     for (dir, shared) in dirs.iter_mut().zip(&shard.node.dirs) {
         if !shared.health.is_offline() {
-            dir.set_keys_placed(placed).await.map_err(|error| error.to_string())?;
+            dir.set_keys_placed(placed).await?;
         }
     }
     Ok(())
@@ -217,8 +222,10 @@ impl<'a> Migration<'a> {
     ) -> Option<CollectedNames> {
         let id = partition(topic, index);
         let on_owner = move |owner: Rc<Shard>| async move {
-            let hosted = owner.replica(id).ok_or("the partition is offline")?;
-            collect(&hosted, kind, is_wanted).await.map_err(|error| error.to_string())
+            let hosted = owner
+                .replica(id)
+                .ok_or_else(|| BrokerError::Unavailable("the partition is offline".to_owned()))?;
+            collect(&hosted, kind, is_wanted).await.map_err(BrokerError::from)
         };
         let collected = self.shard.call(self.shard.owner_of(id), on_owner).await;
         if let Err(why) = &collected {

@@ -6,6 +6,7 @@
 
 use crate::cluster::peers;
 use crate::coordinators::state_log::{StateLog, partition_for, step_at};
+use crate::error::BrokerError;
 use crate::shard::shard::Shard;
 use config::logging::{info, warning};
 use coordinator::{GroupCoordinator, legacy_partition_of_name};
@@ -64,11 +65,11 @@ async fn recover_all(log: Rc<GroupLog>, shard: Rc<Shard>) {
     }
 }
 
-async fn recover(log: &Rc<GroupLog>, shard: &Rc<Shard>, group: &str) -> Result<(), String> {
+async fn recover(log: &Rc<GroupLog>, shard: &Rc<Shard>, group: &str) -> Result<(), BrokerError> {
     let stranded = log.run(shard, |_, groups, _| groups.fetch(group, None, true)).await;
-    let stranded = stranded.map_err(ErrorCode::name)?;
+    let stranded = stranded?;
     first_error(stranded.iter().flat_map(|topic| &topic.partitions).map(|one| one.error_code))?;
-    let home = partition_for::<GroupCoordinator>(shard, group).await.map_err(ErrorCode::name)?;
+    let home = partition_for::<GroupCoordinator>(shard, group).await?;
     let (response, request) = match peers::leader_elsewhere(shard, home) {
         Some(leader) => {
             let fetch = OffsetFetchRequest { group_id: group.to_owned(), ..Default::default() };
@@ -78,12 +79,12 @@ async fn recover(log: &Rc<GroupLog>, shard: &Rc<Shard>, group: &str) -> Result<(
             let request = commit_of_missing(group, &stranded, &current.topics);
             (peers::ask(shard, leader, &request, COMMIT_VERSION).await?, request)
         }
-        None => commit_here(shard, group, stranded.clone()).await.map_err(ErrorCode::name)?,
+        None => commit_here(shard, group, stranded.clone()).await?,
     };
     let OffsetCommitResponse { topics, .. } = response;
     first_error(topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.error_code))?;
     let deleted = log.run(shard, |_, groups, _| groups.delete_group(group)).await;
-    first_error([deleted.map_err(ErrorCode::name)?.code()].into_iter())?;
+    first_error([deleted?.code()].into_iter())?;
     let restored: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     let position = |topic: &OffsetFetchTopicResponse| {
         let of = |one: &OffsetFetchPartitionResponse| {
@@ -116,8 +117,8 @@ async fn commit_here(
     .await
 }
 
-fn first_error(mut codes: impl Iterator<Item = i16>) -> Result<(), String> {
-    codes.find(|code| *code != 0).map_or(Ok(()), |code| Err(ErrorCode::from_code(code).name()))
+fn first_error(mut codes: impl Iterator<Item = i16>) -> Result<(), BrokerError> {
+    codes.find(|code| *code != 0).map_or(Ok(()), |code| Err(ErrorCode::from_code(code).into()))
 }
 
 /// A request that commits the stranded offsets of the partitions for which the group has no current offset.

@@ -232,7 +232,7 @@ async fn mark_at(
         decided_ms: ending.decided_ms,
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker] };
-    let answer: Result<WriteTxnMarkersResponse, String> =
+    let answer: Result<WriteTxnMarkersResponse, _> =
         peers::ask(shard, leader, &request, MARKERS_VERSION).await;
     let Ok(answer) = answer else { return partitions };
     let told = answer.markers.iter().flat_map(|marker| &marker.topics);
@@ -445,7 +445,7 @@ async fn prove_at(
         };
         let request =
             AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-        let answer: Result<AddPartitionsToTxnResponse, String> =
+        let answer: Result<AddPartitionsToTxnResponse, _> =
             peers::ask(shard, broker, &request, PROOFS_VERSION).await;
         let answer = answer.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         if answer.error_code != 0 {

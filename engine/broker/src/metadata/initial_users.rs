@@ -1,5 +1,6 @@
 //! Creates the initial SCRAM users of a standalone broker, once. In a cluster, the controller does.
 
+use crate::error::BrokerError;
 use crate::metadata::topics::secure;
 use crate::shard::shard::Shard;
 use config::logging::warning;
@@ -18,15 +19,15 @@ pub(crate) async fn create_initial_users(shard: &Rc<Shard>) {
     }
 }
 
-async fn create(shard: &Rc<Shard>) -> Result<(), String> {
+async fn create(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     let users = shard.node.config.initial_users.clone();
     let dirs: Vec<&Path> = shard.node.dirs.iter().map(|dir| dir.path.as_path()).collect();
     let noted = notes::noted(&dirs, INITIAL_USERS_CREATED).await;
-    if noted.map_err(|error| error.to_string())?.is_some() {
+    if noted?.is_some() {
         let all_exist = shard.image().secured.missing_users(&users).is_empty();
         let remedy = || "they are created only once; run `weir user set`".to_owned();
-        return all_exist.then_some(()).ok_or_else(remedy);
+        return all_exist.then_some(()).ok_or_else(|| BrokerError::Configuration(remedy()));
     }
-    secure(shard, |known| known.missing_users(&users)).await.map_err(|(_, why)| why)?;
-    notes::put(&dirs, INITIAL_USERS_CREATED, "").await.map_err(|error| error.to_string())
+    secure(shard, |known| known.missing_users(&users)).await?;
+    notes::put(&dirs, INITIAL_USERS_CREATED, "").await.map_err(BrokerError::from)
 }

@@ -4,10 +4,12 @@ use crate::cluster::controllers;
 use crate::cluster::member::Member;
 use crate::cluster::registration::see_durability;
 use crate::cluster::rollback_guard::{self, AppliedMetadata, Due};
+use crate::error::BrokerError;
 use crate::metadata::{broker_settings, catalog_delta};
 use crate::remote_storage::topic_deletion;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
+use client::{ClientError, ErrorKind};
 use client::{Connection, Fetcher, fetch_snapshot};
 use config::logging::{info, warning};
 use metadata::image::MetadataImage;
@@ -46,6 +48,12 @@ impl From<String> for Failure {
     }
 }
 
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        Self::Passes(error.into())
+    }
+}
+
 struct MetadataListener {
     shard: Rc<Shard>,
     member: Rc<Member>,
@@ -81,7 +89,7 @@ pub(crate) async fn observe(shard: Rc<Shard>, member: Rc<Member>) {
                 controllers::tell_all(&observer.shard).await;
                 observer.follow(connection).await
             }
-            Err(why) => Failure::Passes(why),
+            Err(why) => why.into(),
         };
         match followed {
             Failure::Stays(why) => return observer.member.fail(why),
@@ -121,7 +129,7 @@ impl MetadataListener {
         )?;
         let sent_at = clock::now();
         let asked = connection.ask_within(&request, version, ANSWER_WITHIN);
-        let gone = async { Err(self.until_replaced(sent_at).await) };
+        let gone = async { Err(ErrorKind::Unavailable.with(self.until_replaced(sent_at).await)) };
         let mut answer: LogFetchResponse = runtime::race(asked, gone).await?;
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None => {}
@@ -248,7 +256,9 @@ impl MetadataListener {
                 );
             }
         }
-        see_durability(&self.shard, &self.member, &image).await.map_err(Failure::Stays)?;
+        see_durability(&self.shard, &self.member, &image)
+            .await
+            .map_err(|why| Failure::Stays(why.into()))?;
         let done = place(&self.shard, self.placed.take(), &image).await;
         self.placed = done.is_ok().then(|| Arc::clone(&image));
         apply_roles(&self.shard, &image).await;
@@ -284,7 +294,7 @@ async fn place(
     shard: &Rc<Shard>,
     placed: Option<Arc<MetadataImage>>,
     image: &Arc<MetadataImage>,
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     let catalogue = shard.catalogue();
     let turn = catalogue.turns.take(());
     turn.come().await;
@@ -296,11 +306,11 @@ async fn place(
         let (change, partitions) = catalog_delta::between(shard, &placed, image).await;
         note_gone(&partitions);
         let applied = catalog_delta::apply(shard, (change, partitions), image).await;
-        applied.flatten().map_err(|error| error.to_string())?;
+        applied.flatten()?;
     } else {
         let change = |catalog: &mut Catalog| {
             (catalog.topics, catalog.here) = image.placed_on(shard.node.id());
-            Ok::<(), String>(())
+            Ok::<(), BrokerError>(())
         };
         let on_shard = async |to, step, change: &Arc<TopicChange>| {
             note_gone(&change.partitions);
@@ -308,9 +318,9 @@ async fn place(
         };
         match catalogue.store.change(change, shard.homes(), shard.mailbox.shards(), on_shard).await
         {
-            Ok(done) => done.map_err(|error| error.to_string())?,
+            Ok(done) => done?,
             Err(NotChanged::Refused(why)) => return Err(why),
-            Err(NotChanged::Disk(error)) => return Err(error.to_string()),
+            Err(NotChanged::Disk(error)) => return Err(error.into()),
         }
     }
     // They may come back, with other records.

@@ -25,7 +25,9 @@ pub(super) async fn discard(
     log_end_max: Offset,
 ) -> Result<(), Failure> {
     let precondition = resync::Precondition { epoch: Some(epoch), log_end_max };
-    resync::renew(shard, hosted.id, Some(precondition)).await.map_err(Failure::Local)?;
+    resync::renew(shard, hosted.id, Some(precondition))
+        .await
+        .map_err(|why| Failure::Local(why.into()))?;
     shard.membership.changed.notify();
     Ok(())
 }

@@ -5,6 +5,7 @@ use crate::cluster::{controllers, directories};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::isr_proposal::IsrProposal;
 use crate::shard::shard::Shard;
+use client::ClientError;
 use client::Connection;
 use config::logging::warning_of;
 use model::{BrokerId, ErrorCode, PartitionIndex, TopicId, TopicPartition};
@@ -131,7 +132,7 @@ async fn ask(
     connection: &mut Option<Connection>,
     asked: &[&IsrProposal],
     waiting: &Waiting,
-) -> Result<Decided, String> {
+) -> Result<Decided, ClientError> {
     let connection = match connection {
         Some(connection) => connection,
         None => connection.insert(controllers::open(shard).await?),
@@ -159,7 +160,7 @@ async fn ask(
     let answer: AlterPartitionResponse =
         connection.ask_within(&request, version, ANSWER_WITHIN).await?;
     if answer.error_code != 0 {
-        return Err(ErrorCode::from_code(answer.error_code).name().to_owned());
+        return Err(ErrorCode::from_code(answer.error_code).into());
     }
     let mut decided = Decided::new();
     for topic in answer.topics {
@@ -177,13 +178,13 @@ async fn ask(
 ///
 /// # Errors
 /// Another controller is to be asked: this one knows less than this broker.
-fn decision_of(told: &AlteredPartition) -> Result<Decision, String> {
+fn decision_of(told: &AlteredPartition) -> Result<Decision, ClientError> {
     Ok(match ErrorCode::from_code(told.error_code) {
         ErrorCode::None => Decision::Now {
             partition_epoch: told.partition_epoch,
             in_sync: told.isr.iter().copied().map(BrokerId).collect(),
         },
-        error @ ErrorCode::NotController => return Err(error.name().to_owned()),
+        error @ ErrorCode::NotController => return Err(error.into()),
         // Somebody proposed cannot be in sync now: nothing was changed.
         ErrorCode::IneligibleReplica => Decision::Refused,
         _ => Decision::Unknown,

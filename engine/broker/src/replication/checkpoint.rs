@@ -1,6 +1,7 @@
 //! Checkpoints high watermarks, so that committed records are readable after a restart without
 //! waiting for other replicas.
 
+use crate::error::BrokerError;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::shard::shard::Shard;
 use config::logging::warning;
@@ -54,7 +55,7 @@ fn progress(shard: &Shard) -> impl PartialEq + Send + use<> {
 ///
 /// # Errors
 /// The disk's.
-pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), String> {
+pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), BrokerError> {
     assert!(shard.id() == 0, "one shard writes");
     let turn = shard.membership.noting.take(());
     turn.come().await;
@@ -80,7 +81,7 @@ pub(crate) async fn note(shard: &Rc<Shard>) -> Result<(), String> {
             |(id, noted): (&TopicPartition, &Offset)| known.get(id).is_none_or(|now| now < noted);
         let durably = all.borrow().get(number).is_some_and(|before| before.iter().any(is_less));
         let written = high_watermarks::write(&dir.path, &known, durably).await;
-        written.map_err(|error| error.to_string())?;
+        written?;
         shard.membership.noted.borrow_mut()[number] = known;
     }
     Ok(())

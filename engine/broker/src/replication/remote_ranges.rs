@@ -6,6 +6,7 @@
 //! log start offset. The leader's other partitions never wait for its remote storage.
 
 use crate::replication::session::Wanted;
+use client::ClientError;
 use client::Connection;
 use model::{Offset, TopicPartition};
 use std::cell::{Cell, RefCell};
@@ -108,7 +109,7 @@ impl Lane {
         &self,
         connection: &mut Connection,
         wanted: &[Wanted],
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
         for one in wanted {
             if self.ranges.ends.borrow().get(&one.id) != Some(&None) {
                 continue;

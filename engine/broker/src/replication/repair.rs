@@ -10,6 +10,7 @@
 //! scratch; otherwise it returns as soon as another replica leads.
 
 use crate::cluster::{directories, peers};
+use crate::error::BrokerError;
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::replication::resync;
 use crate::shard::shard::Shard;
@@ -158,20 +159,24 @@ fn retake_role(shard: &Rc<Shard>, hosted: &HostedPartition) {
     shard.membership.changed.notify();
 }
 
-async fn mend(shard: &Shard, hosted: &HostedPartition, others: &[BrokerId]) -> Result<(), String> {
+async fn mend(
+    shard: &Shard,
+    hosted: &HostedPartition,
+    others: &[BrokerId],
+) -> Result<(), BrokerError> {
     let mut before = None;
-    while let Some(from) = hosted.log.rotten_from().await.map_err(|error| error.to_string())? {
+    while let Some(from) = hosted.log.rotten_from().await? {
         if before.replace(from) == Some(from) {
-            return Err(format!(
+            return Err(BrokerError::Corrupt(format!(
                 "the data at offset {from} is still corrupt after it was rewritten"
-            ));
+            )));
         }
-        let mut taken = Err("there is no other replica".to_owned());
+        let mut taken = Err(BrokerError::Corrupt("there is no other replica".to_owned()));
         for &other in others {
             if taken.is_err() {
                 taken = take(shard, hosted, other, from).await;
                 taken = taken.map_err(|why| {
-                    format!("cannot repair offset {from} from broker {other}: {why}")
+                    why.context(format!("cannot repair offset {from} from broker {other}"))
                 });
             }
         }
@@ -186,17 +191,16 @@ async fn take(
     hosted: &HostedPartition,
     other: BrokerId,
     from: Offset,
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     let (mut batches, mut next) = (Vec::new(), from);
     while batches.len() < BYTES_MAX {
-        let more =
-            peers::fetch(shard, other, hosted.id, next).await.map_err(|error| error.name())?;
+        let more = peers::fetch(shard, other, hosted.id, next).await?;
         let mut rest = &more[..];
         while let Ok((batch, behind)) = RecordBatch::split_first(rest) {
             batches.extend_from_slice(batch.bytes());
             rest = behind;
         }
-        match hosted.log.refill(&batches).await.map_err(|error| error.to_string())? {
+        match hosted.log.refill(&batches).await? {
             Refilled::Bytes(bytes) => {
                 shard.node.cluster.refilled_bytes.fetch_add(bytes, Ordering::Relaxed);
                 warning!(
@@ -210,13 +214,21 @@ async fn take(
             }
             Refilled::Lacks(lacked) if lacked > next => next = lacked,
             Refilled::Lacks(_) => {
-                return Err("the offset is not committed on that replica".to_owned());
+                return Err(BrokerError::Unavailable(
+                    "the offset is not committed on that replica".to_owned(),
+                ));
             }
             Refilled::Unfit => {
-                return Err("that replica's batches do not match the corrupt range".to_owned());
+                return Err(BrokerError::Corrupt(
+                    "that replica's batches do not match the corrupt range".to_owned(),
+                ));
             }
-            Refilled::Later => return Err("a write to the corrupt range is in progress".to_owned()),
+            Refilled::Later => {
+                return Err(BrokerError::Unavailable(
+                    "a write to the corrupt range is in progress".to_owned(),
+                ));
+            }
         }
     }
-    Err(format!("more than {BYTES_MAX} consecutive bytes are corrupt"))
+    Err(BrokerError::Corrupt(format!("more than {BYTES_MAX} consecutive bytes are corrupt")))
 }

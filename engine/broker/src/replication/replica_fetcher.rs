@@ -6,6 +6,7 @@
 //! truncation, because it may hold the only remaining data.
 
 use crate::cluster::peers;
+use crate::error::BrokerError;
 use crate::fetch::throttle::{self, At};
 use crate::partitions::hosted_partition::{HostedPartition, Role};
 use crate::partitions::replicated::now_ms;
@@ -17,6 +18,7 @@ use crate::replication::source::Source;
 use crate::replication::source_view::{self, View};
 use crate::shard::routes::{Scope, Traffic};
 use crate::shard::shard::Shard;
+use client::{ClientError, ErrorKind};
 use client::{Connection, Settings, end_offsets, start_offsets};
 use config::logging::{error, event, info, warning, warning_of};
 use model::{
@@ -193,7 +195,7 @@ impl ReplicaFetcher {
     }
 
     /// Copies until something is wrong with the connection, and says what.
-    async fn copy(&mut self) -> String {
+    async fn copy(&mut self) -> ClientError {
         // Older sources are fetched from by name, and a shadow that has taken a leader's address has the same topic ids.
         if let Err(why) = self.still_there(&[]).await {
             return why;
@@ -203,10 +205,12 @@ impl ReplicaFetcher {
             let is_there =
                 self.view.source.borrow().brokers.get(&self.broker) == Some(&self.address);
             if !is_there || self.shard.stopping.get() {
-                return "the source's address changed, or this broker is stopping".to_owned();
+                return ErrorKind::Unavailable
+                    .with("the source's address changed, or this broker is stopping");
             }
             if is_finished(&self.lane, &shard, &view, broker) {
-                return "no partition has records in remote storage left to fetch".to_owned();
+                return ErrorKind::Unavailable
+                    .with("no partition has records in remote storage left to fetch");
             }
             if let Some(renewal) = self.connection.renew_session()
                 && let Err(why) = renewal.await
@@ -227,7 +231,10 @@ impl ReplicaFetcher {
     ///
     /// # Errors
     /// Another cluster is there, or nobody.
-    async fn still_there<'w>(&mut self, all: &[&'w Wanted]) -> Result<Vec<&'w Wanted>, String> {
+    async fn still_there<'w>(
+        &mut self,
+        all: &[&'w Wanted],
+    ) -> Result<Vec<&'w Wanted>, ClientError> {
         let cluster_id = match self.manner {
             Manner::Replica if !all.is_empty() => return Ok(all.to_vec()),
             Manner::Replica => self.shard.node.cluster_id().to_owned(),
@@ -243,7 +250,7 @@ impl ReplicaFetcher {
     }
 
     /// What the next request is to name.
-    async fn changes(&mut self) -> Result<Changes, String> {
+    async fn changes(&mut self) -> Result<Changes, ClientError> {
         let is_replica = self.manner == Manner::Replica;
         let (now, source) = (clock::now(), Rc::clone(&self.view.source.borrow()));
         let mut changes = Changes::default();
@@ -320,7 +327,7 @@ impl ReplicaFetcher {
     }
 
     /// Makes sure that the source has what the copy has (KIP-101): where it does not, the copy's end goes.
-    async fn agree(&mut self, wanted: &[Wanted]) -> Result<(), String> {
+    async fn agree(&mut self, wanted: &[Wanted]) -> Result<(), ClientError> {
         let mut by_topic: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
         let mut asked = Vec::new();
         for one in wanted {
@@ -377,11 +384,11 @@ impl ReplicaFetcher {
         self.view.on_lag_unknown(&self.shard, one.id);
         let done = match mend {
             Mend::Cut(common) => self.cut(one, common).await,
-            Mend::Keep(common) => Err(format!(
+            Mend::Keep(common) => Err(BrokerError::Corrupt(format!(
                 "the source has no records from offset {common} on, but the shadow has records up \
                  to {end} and keeps them; to replicate from scratch, give the broker an empty \
                  directory"
-            )),
+            ))),
             Mend::BeginAnew => {
                 warning!(
                     "The leader has none of this replica's records; replicating from scratch.",
@@ -392,7 +399,7 @@ impl ReplicaFetcher {
                 let precondition =
                     resync::Precondition { epoch: one.leader_epoch, log_end_max: end };
                 let renewed = resync::renew(&self.shard, one.id, Some(precondition)).await;
-                renewed.map_err(|why| format!("the replica cannot be recreated: {why}"))
+                renewed.map_err(|why| why.context("the replica cannot be recreated"))
             }
             Mend::Rest => Ok(()),
         };
@@ -403,7 +410,7 @@ impl ReplicaFetcher {
     }
 
     /// Gives up what the source does not have.
-    async fn cut(&self, one: &Wanted, common: Offset) -> Result<(), String> {
+    async fn cut(&self, one: &Wanted, common: Offset) -> Result<(), BrokerError> {
         let (name, committed) = (one.name(), one.hosted.leader.borrow().high_watermark());
         if self.manner == Manner::Client {
             let lost = one.hosted.log.log_end().since(common);
@@ -436,7 +443,7 @@ impl ReplicaFetcher {
                 error!("Failed to checkpoint high watermarks.", partition = name, error = why)
             });
         }
-        cut.map(drop).map_err(|why| format!("the log cannot be truncated: {why}"))
+        cut.map(drop).map_err(|why| BrokerError::from(why).context("the log cannot be truncated"))
     }
 
     fn on_error(&mut self, one: &Wanted, error: ErrorCode) {
@@ -448,7 +455,7 @@ impl ReplicaFetcher {
         }
     }
 
-    async fn fetch(&mut self) -> Result<(), String> {
+    async fn fetch(&mut self) -> Result<(), ClientError> {
         let version = self.connection.version(ApiKey::Fetch, ApiKey::Fetch.api().version_max)?;
         if self.is_awaited() {
             self.until_durable().await;
@@ -469,7 +476,9 @@ impl ReplicaFetcher {
             self.connection = Connection::open(&self.address, &self.settings).await?;
             return self.still_there(&[]).await.map(drop);
         };
-        let malformed = |error: wire::WireError| format!("malformed Fetch response: {error}");
+        let malformed = |error: wire::WireError| {
+            ErrorKind::Malformed.with(format!("malformed Fetch response: {error}"))
+        };
         let (_, body) = read_response_header(&frame, ApiKey::Fetch, version).map_err(malformed)?;
         let (mut got, body_bytes) = (Vec::new(), body.rest().len());
         let error =
@@ -481,7 +490,7 @@ impl ReplicaFetcher {
                 self.session.begin_anew();
                 return Ok(());
             }
-            error => return Err(error.name().to_owned()),
+            error => return Err(error.into()),
         }
         if self.has_sessions(version) {
             self.session.on_answer(fetch::read_session_id(body, version).map_err(malformed)?);
@@ -508,7 +517,7 @@ impl ReplicaFetcher {
         &mut self,
         got: &[Fetched<'_>],
         names: &BTreeMap<&str, TopicId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
         let is_replica = self.manner == Manner::Replica;
         let has_records = got.iter().any(|part| !part.records.is_empty());
         self.quiet = if has_records { 0 } else { self.quiet.saturating_add(1) };
@@ -614,7 +623,7 @@ impl ReplicaFetcher {
     }
 
     /// Asks the leader for what follows; its answer as it came.
-    async fn ask_for(&mut self, changes: &Changes, version: i16) -> Result<Answer, String> {
+    async fn ask_for(&mut self, changes: &Changes, version: i16) -> Result<Answer, ClientError> {
         let source = Rc::clone(&self.view.source.borrow());
         let is_replica = self.manner == Manner::Replica && !self.lane.is_consumer();
         let (limits, partition_max_bytes) = self.limits();
@@ -649,7 +658,7 @@ impl ReplicaFetcher {
         fetch::put_partitions_request(&mut out, version, limits, replica, parts);
         finish_frame(&mut out, 0, 0);
         let sent = self.connection.socket.send(&mut vec![SharedBytes::copy_of(&out)]).await;
-        sent.map_err(|error| format!("sending a fetch failed: {error}"))?;
+        sent.map_err(|error| ErrorKind::Network.with(format!("sending a fetch failed: {error}")))?;
         let patience = if is_replica { REPLICA_PATIENCE } else { PATIENCE };
         let (view, broker, may_at) = (Rc::clone(&self.view), self.broker, self.given_up_at);
         let grace = (GRACE_PER_PARTITION * self.session.asked.len() as u32).min(GRACE_MAX);
@@ -671,7 +680,11 @@ impl ReplicaFetcher {
                 match timer::before(Some(clock::now() + patience), &mut received).await {
                     Some(answer) => return answer.map(Answer::Came),
                     None if socket.receives() != before => {}
-                    None => return Err(format!("no response within {patience:?}")),
+                    None => {
+                        return Err(
+                            ErrorKind::TimedOut.with(format!("no response within {patience:?}"))
+                        );
+                    }
                 }
             }
         };
@@ -816,7 +829,7 @@ impl ReplicaFetcher {
     }
 
     /// The copy's end is not in the source's log: it was deleted there meanwhile, or was never there.
-    async fn go_where_it_begins(&mut self, one: &Wanted) -> Result<(), String> {
+    async fn go_where_it_begins(&mut self, one: &Wanted) -> Result<(), ClientError> {
         let index = one.id.partition.0;
         let start = start_offsets(&mut self.connection, &one.topic, &[index]).await?;
         let start = start.get(&index).copied().map(Offset);

@@ -3,6 +3,7 @@
 //! This is needed after a disk replacement, after irreparable corruption, or when the leader has
 //! lost more than the follower can truncate.
 
+use crate::error::BrokerError;
 use crate::observe::partition_log::partition_name;
 use crate::replication::checkpoint;
 use crate::shard::shard::Shard;
@@ -127,18 +128,17 @@ pub(crate) async fn renew(
     shard: &Rc<Shard>,
     id: TopicPartition,
     precondition: Option<Precondition>,
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     let owner = shard.id();
     let body = move |first: Rc<Shard>| async move {
         // Nobody else makes or removes partitions meanwhile.
         let turn = first.catalogue().turns.take(());
         turn.come().await;
-        let said = |error: StorageError| error.to_string();
         let dropped = first.call(owner, move |shard| async move {
             let holds = precondition.is_none_or(|precondition| precondition.holds(&shard, id));
             if holds { shard.drop_replica(id).await } else { Ok(false) }
         });
-        if !dropped.await.map_err(said)? {
+        if !dropped.await? {
             return Ok(());
         }
         // What was committed of the old records says nothing of those that come.
@@ -151,7 +151,7 @@ pub(crate) async fn renew(
             return Err(why);
         }
         let made = first.call(owner, move |shard| async move { shard.make_replica(id).await });
-        made.await.map_err(said)
+        made.await.map_err(BrokerError::from)
     };
     shard.call(0, body).await
 }

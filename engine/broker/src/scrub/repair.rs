@@ -1,5 +1,6 @@
 //! Has a corrupt range repaired, from the bucket or from another replica.
 
+use crate::error::BrokerError;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::reads;
 use crate::shard::shard::Shard;
@@ -34,18 +35,20 @@ pub(super) async fn attempt(shard: &Rc<Shard>, id: TopicPartition, corruption: &
     }
 }
 
-async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), String> {
+async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), BrokerError> {
     let log = &hosted.log;
-    let Some(from) = log.rotten_from().await.map_err(|error| error.to_string())? else {
+    let Some(from) = log.rotten_from().await? else {
         return Ok(());
     };
     let (mut batches, mut next) = (Vec::new(), from);
     while batches.len() < BYTES_MAX {
-        let chunk = reads::load(shard, hosted.id, next).await.map_err(|why| why.to_string())?;
+        let chunk = reads::load(shard, hosted.id, next)
+            .await
+            .map_err(|why| BrokerError::Unavailable(why.to_string()))?;
         for batch in Chunk::batches(&chunk.bytes).filter(|batch| batch.last_offset() >= next) {
             batches.extend_from_slice(batch.bytes());
         }
-        match log.refill(&batches).await.map_err(|error| error.to_string())? {
+        match log.refill(&batches).await? {
             Refilled::Bytes(bytes) => {
                 shard.node.cluster.refilled_bytes.fetch_add(bytes, Relaxed);
                 warning!(
@@ -55,12 +58,20 @@ async fn from_bucket(shard: &Rc<Shard>, hosted: &HostedPartition) -> Result<(), 
                     bytes = bytes
                 );
                 // This clears the mark once the batches verify.
-                return log.rotten_from().await.map(drop).map_err(|error| error.to_string());
+                return log.rotten_from().await.map(drop).map_err(BrokerError::from);
             }
             Refilled::Lacks(lacked) if lacked > next => next = lacked,
-            Refilled::Later => return Err("a write to the corrupt range is in progress".to_owned()),
-            _ => return Err("the bucket's batches do not match the corrupt range".to_owned()),
+            Refilled::Later => {
+                return Err(BrokerError::Unavailable(
+                    "a write to the corrupt range is in progress".to_owned(),
+                ));
+            }
+            _ => {
+                return Err(BrokerError::Corrupt(
+                    "the bucket's batches do not match the corrupt range".to_owned(),
+                ));
+            }
         }
     }
-    Err(format!("more than {BYTES_MAX} consecutive bytes are corrupt"))
+    Err(BrokerError::Corrupt(format!("more than {BYTES_MAX} consecutive bytes are corrupt")))
 }

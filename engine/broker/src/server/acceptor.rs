@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
+use transport::AdmissionError;
 use transport::Stream;
 use transport::authenticator::Attempt;
 
@@ -313,8 +314,8 @@ async fn accept(shard: &Rc<Shard>, acceptor: &Rc<Acceptor>, listener: usize) {
                             acceptor.attend(&shard, number, stream, visitor, places).await;
                         }
                         Err(why) => {
-                            if let Some(why) = why {
-                                let security = &shard.node.security;
+                            if why != AdmissionError::Closed {
+                                let (security, why) = (&shard.node.security, why.to_string());
                                 security.on_login_failed(listener, address, Attempt::TLS, &why);
                             }
                             acceptor.peers.borrow_mut().remove(&number);

@@ -10,6 +10,7 @@ use crate::network::memory::HeldResponse;
 use crate::network::request::{Request, RequestPrincipal};
 use crate::network::shared_budget::HeldBytes;
 use crate::observe::stages::Stage;
+use crate::server::close_reason::CloseReason;
 use crate::server::logins;
 use crate::server::revocation::Access;
 use crate::server::steering::{Steering, fetch_session_of};
@@ -38,9 +39,9 @@ use std::task::Poll;
 use std::time::Duration;
 use transport::authenticator::{Login, Turn};
 use transport::{Protocol, Stream};
+use wire::ApiKey;
 use wire::frame::PREFIX_BYTES;
 use wire::header::RequestHeader;
-use wire::{ApiKey, WireError};
 
 const IN_FLIGHT_MAX: usize = 32;
 /// A client is looked after so often while its request waits.
@@ -161,7 +162,7 @@ pub(crate) async fn serve<F: Future<Output = Outcome>>(
     leaves
 }
 
-fn log_closed(peer: Option<SocketAddr>, why: &str) {
+fn log_closed(peer: Option<SocketAddr>, why: &CloseReason) {
     let name = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
     warning_of!(peer, "Closed a connection.", peer = name, reason = why);
 }
@@ -199,10 +200,10 @@ where
     F: Future<Output = Outcome>,
     S: Fn(Rc<Shard>, ApiKey, Request) -> F,
 {
-    async fn all(&mut self, buffer: &mut ReceiveBuffer) -> Result<(), String> {
+    async fn all(&mut self, buffer: &mut ReceiveBuffer) -> Result<(), CloseReason> {
         while let Some(wanted) = self.begin_whole(buffer).await? {
             if self.login.deadline().is_some_and(|at| clock::now() >= at) {
-                return Err("the client did not authenticate in time".to_owned());
+                return Err(CloseReason::NotAuthenticatedInTime);
             }
             if wanted > self.shard.node.config.receive_chunk_bytes && self.large.is_none() {
                 let held = self.shard.request_memory.take_to_receive(wanted).await;
@@ -228,10 +229,15 @@ where
 
     /// Begins the requests that are there whole. Returns how many bytes the next one takes, 0 if nothing of it is
     /// there; `None`: the client has gone, or the connection leaves.
-    async fn begin_whole(&mut self, buffer: &mut ReceiveBuffer) -> Result<Option<usize>, String> {
+    async fn begin_whole(
+        &mut self,
+        buffer: &mut ReceiveBuffer,
+    ) -> Result<Option<usize>, CloseReason> {
         let (shard, socket, pipeline) = (self.shard, &**self.stream.socket(), self.pipeline);
         let bytes_max = shard.node.config.request_bytes_max as usize;
-        while let Some(total) = self.login.frame_bytes(buffer.bytes(), bytes_max).map_err(said)? {
+        while let Some(total) =
+            self.login.frame_bytes(buffer.bytes(), bytes_max).map_err(CloseReason::Malformed)?
+        {
             if !self.until_allowed().await {
                 return Ok(None);
             }
@@ -331,7 +337,7 @@ where
     ///
     /// # Errors
     /// Nobody has logged in.
-    async fn passes(&mut self, payload: &SharedBytes) -> Result<bool, String> {
+    async fn passes(&mut self, payload: &SharedBytes) -> Result<bool, CloseReason> {
         if let Some(pause) = self.login.pause_before(payload) {
             pause.await;
         }
@@ -339,7 +345,7 @@ where
         let credential = |hash, user: &str| image.secured.credential(hash, user).cloned();
         let turn = self.login.on_frame(payload, credential);
         logins::record(self.shard, (self.listener, self.peer), &self.login, payload, &turn);
-        match turn? {
+        match turn.map_err(CloseReason::Admission)? {
             Turn::Passes => return Ok(true),
             Turn::Answered(frame) => {
                 self.asker = asker_of(self.shard, self.listener, &self.login);
@@ -374,8 +380,8 @@ where
         Some(to).filter(|_| self.pipeline.is_idle() && self.large.is_none())
     }
 
-    fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), String> {
-        let (key, header, body) = RequestHeader::read(&payload).map_err(said)?;
+    fn parse(&self, payload: SharedBytes) -> Result<(ApiKey, Request), CloseReason> {
+        let (key, header, body) = RequestHeader::read(&payload).map_err(CloseReason::Malformed)?;
         let client_id = header.client_id.unwrap_or_default();
         let request = Request {
             quotas: self.pipeline.throttling.quotas_of(&self.login, client_id),
@@ -399,7 +405,7 @@ where
         &mut self,
         buffer: &mut ReceiveBuffer,
         wanted: usize,
-    ) -> Result<io::Result<usize>, String> {
+    ) -> Result<io::Result<usize>, CloseReason> {
         let mut receive = pin!(self.stream.receive(buffer, wanted));
         loop {
             let look_at = self.large.as_ref().map(|_| clock::now() + LARGE_LOOK);
@@ -414,7 +420,7 @@ where
         }
     }
 
-    fn on_bytes(&mut self, bytes: usize, wanted: usize) -> Result<(), String> {
+    fn on_bytes(&mut self, bytes: usize, wanted: usize) -> Result<(), CloseReason> {
         self.silent_since = None;
         self.slice = Slice::begin();
         if let Some(large) = &mut self.large {
@@ -424,9 +430,11 @@ where
     }
 
     /// Whether a large request comes as fast as is expected of it.
-    fn check_pace(&mut self, wanted: usize) -> Result<(), String> {
+    fn check_pace(&mut self, wanted: usize) -> Result<(), CloseReason> {
         match self.large.as_mut().and_then(|large| large.is_too_slow(self.shard)) {
-            Some(why) => Err(format!("a request of {wanted} bytes arrived too slowly: {why}")),
+            Some(why) => Err(CloseReason::SlowRequest(format!(
+                "a request of {wanted} bytes arrived too slowly: {why}"
+            ))),
             None => Ok(()),
         }
     }
@@ -436,7 +444,7 @@ where
         &mut self,
         buffer: &mut ReceiveBuffer,
         wanted: usize,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, CloseReason> {
         self.check_pace(wanted)?;
         let idle_max = self.shard.node.config.listener_limits[usize::from(self.listener)].idle_max;
         let idle_until = *self.silent_since.get_or_insert(clock::now()) + idle_max;
@@ -480,7 +488,7 @@ async fn until_room<F>(
     pipeline: &Pipeline<F>,
     key: ApiKey,
     is_large: bool,
-) -> Result<bool, String> {
+) -> Result<bool, CloseReason> {
     let until = clock::now() + LARGE_STALLS_MAX;
     // Looked at again also unasked: what others of the shard have taken tells nobody when it is given back.
     while pipeline.is_full(shard, key) {
@@ -492,11 +500,7 @@ async fn until_room<F>(
             return Ok(false);
         }
         if is_large && clock::now() >= until {
-            let seconds = LARGE_STALLS_MAX.as_secs();
-            return Err(format!(
-                "a large request held memory that other connections needed while it waited \
-                 {seconds} s for earlier requests"
-            ));
+            return Err(CloseReason::BlockedRequest(LARGE_STALLS_MAX));
         }
     }
     Ok(true)
@@ -561,10 +565,6 @@ impl Large {
             )
         })
     }
-}
-
-fn said(error: WireError) -> String {
-    error.to_string()
 }
 
 /// Whether a request may wait for records.
@@ -746,13 +746,13 @@ async fn send(
     stream: &Stream,
     pieces: &mut Vec<SharedBytes>,
     files: &mut Vec<(usize, FileRange)>,
-) -> Result<bool, String> {
+) -> Result<bool, CloseReason> {
     if files.is_empty() {
         return Ok(stream.send(pieces).await.is_ok());
     }
     match Box::pin(stream.send_with_files(pieces, files)).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            Err("a segment was truncated or became corrupt during a fetch".to_owned())
+            Err(CloseReason::SegmentChanged)
         }
         sent => Ok(sent.is_ok()),
     }
@@ -762,7 +762,7 @@ async fn respond<F: Future<Output = Outcome>>(
     shard: &Rc<Shard>,
     stream: &Stream,
     pipeline: &Pipeline<F>,
-) -> Result<(), String> {
+) -> Result<(), CloseReason> {
     let mut pieces: Vec<SharedBytes> = Vec::new();
     let mut files: Vec<(usize, FileRange)> = Vec::new();
     let mut answered: Vec<(ApiKey, usize)> = Vec::new();
@@ -821,7 +821,7 @@ async fn respond<F: Future<Output = Outcome>>(
         }
         pipeline.changed.notify();
         if let Some(why) = close {
-            return Err(why);
+            return Err(CloseReason::Requested(why));
         }
     }
 }

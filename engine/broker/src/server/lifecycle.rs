@@ -31,7 +31,7 @@ pub(crate) async fn join(shard: &Rc<Shard>) -> Result<Rc<Member>, String> {
     let registered = async {
         // First: controllers that are not obeyed are to change nothing here.
         rollback_guard::check(shard).await?;
-        registration::register(shard).await
+        Ok(registration::register(shard).await?)
     };
     runtime::race(registered, failed).await?;
     let member = Rc::new(Member::default());

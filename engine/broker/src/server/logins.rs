@@ -4,6 +4,7 @@ use crate::observe::audit::{self, address_of};
 use crate::shard::shard::Shard;
 use config::logging::log_at;
 use std::net::SocketAddr;
+use transport::AdmissionError;
 use transport::authenticator::{Attempt, Login, Turn};
 use wire::ApiKey;
 
@@ -33,16 +34,16 @@ pub(super) fn record(
     (listener, peer): (u16, Option<SocketAddr>),
     login: &Login,
     payload: &[u8],
-    turn: &Result<Turn, String>,
+    turn: &Result<Turn, AdmissionError>,
 ) {
-    let (listener, failure) = match turn {
+    let listener = usize::from(listener);
+    let failure = match turn {
         Ok(Turn::Passes) => return,
-        Ok(Turn::Answered(_)) => (usize::from(listener), login.rejection()),
+        Ok(Turn::Answered(_)) => login.rejection().map(str::to_owned),
         // The first step of the rejection has been reported.
-        _ if login.rejection().is_some() => (usize::from(listener), None),
-        Ok(Turn::Refused(_, reason)) | Err(reason) => {
-            (usize::from(listener), Some(reason.as_str()))
-        }
+        _ if login.rejection().is_some() => None,
+        Ok(Turn::Refused(_, reason)) => Some(reason.clone()),
+        Err(error) => Some(error.to_string()),
     };
     // The unframed SASL messages that follow a handshake of version 0 count as SaslAuthenticate.
     let is_handshake = payload.starts_with(&(ApiKey::SaslHandshake as i16).to_be_bytes());
@@ -52,7 +53,7 @@ pub(super) fn record(
     }
     let attempt = login.attempt();
     match failure {
-        Some(reason) => shard.node.security.on_login_failed(listener, peer, attempt, reason),
+        Some(reason) => shard.node.security.on_login_failed(listener, peer, attempt, &reason),
         None if login.is_known() && !login.is_authenticating() && !is_handshake => {
             let name = &shard.node.listeners[listener].name;
             audit::authenticated(name, login.who(), attempt.mechanism);

@@ -2,6 +2,7 @@
 
 mod acceptor;
 mod binding;
+mod close_reason;
 mod cluster_conversion;
 mod cluster_id;
 mod connection;

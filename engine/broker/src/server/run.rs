@@ -288,7 +288,7 @@ async fn lead(
     shard.logs.sweep();
     let joined = match migration::migrate(&shard, &catalog, &mut dirs, brings).await {
         Ok(()) => join(&shard, brings.then_some(&catalog), monitor, &mut stop_asked).await,
-        Err(why) => Err(Some(why)),
+        Err(why) => Err(Some(why.into())),
     };
     let member = match joined {
         Ok(member) => member,

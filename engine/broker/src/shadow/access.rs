@@ -1,5 +1,6 @@
 //! Copies the ACLs and SCRAM users of the source cluster, and reports what it does not copy.
 
+use crate::error::BrokerError;
 use crate::metadata::topics::{fresh_id, secure};
 use crate::shadow::metadata_log::SourceLog;
 use crate::shard::shard::Shard;
@@ -44,7 +45,7 @@ impl AccessCopy {
         shard: &Rc<Shard>,
         cluster: &mut Cluster,
         cluster_id: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), BrokerError> {
         let has_authorizer = shard.node.config.guard.is_some();
         if shard.id() != 0 && has_authorizer {
             return Ok(());
@@ -62,25 +63,28 @@ impl AccessCopy {
         let acls = match ErrorCode::from_code(response.error_code) {
             ErrorCode::SecurityDisabled => Ok(()),
             _ if !has_authorizer => {
-                return Err("the source has an authorizer, and this broker would serve its \
+                return Err(BrokerError::Configuration(
+                    "the source has an authorizer, and this broker would serve its \
                     records to every client; set authorizer.class.name=StandardAuthorizer"
-                    .to_owned());
+                        .to_owned(),
+                ));
             }
             ErrorCode::None => {
                 let wanted = acls_of(&response)?;
                 let stored = secure(shard, |known| acl_changes(known, &wanted)).await;
-                stored.map_err(|(_, why)| why)?;
+                stored?;
                 Ok(())
             }
-            error => Err(format!(
+            error => Err(BrokerError::Configuration(format!(
                 "The shadow cannot copy the source's ACLs ({}). Grant its principal Describe on the \
                  source cluster, or create them here with `weir acl`.",
                 error.name()
-            )),
+            ))),
         };
         if shard.id() == 0 {
             let users = self.sync_users(shard, cluster, cluster_id).await;
-            for (last, current) in self.warnings.iter_mut().zip([acls.err(), users.err()]) {
+            let texts = [acls, users].map(|result| result.err().map(String::from));
+            for (last, current) in self.warnings.iter_mut().zip(texts) {
                 if let Some(text) = current.as_ref().filter(|_| *last != current) {
                     warning!("{text}");
                 }
@@ -99,18 +103,18 @@ impl AccessCopy {
         shard: &Rc<Shard>,
         cluster: &mut Cluster,
         cluster_id: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), BrokerError> {
         let failed =
-            |why: String| format!("The shadow cannot copy the source's SCRAM users: {why}");
+            |why: BrokerError| why.context("The shadow cannot copy the source's SCRAM users");
         let of = shard.node.config.shadow.as_ref().expect("only a shadow copies");
         if !of.controllers.is_empty() {
-            let wanted = self.log.read(of, cluster_id).await.map_err(failed)?;
+            let wanted = self.log.read(of, cluster_id).await.map_err(|why| failed(why.into()))?;
             let stored = secure(shard, |known| known.user_changes(&wanted)).await;
-            return stored.map_err(|(_, why)| failed(why));
+            return stored.map_err(|why| failed(why.into()));
         }
         let request = DescribeUserScramCredentialsRequest { users: None };
         let response: DescribeUserScramCredentialsResponse =
-            cluster.ask(&request).await.map_err(failed)?;
+            cluster.ask(&request).await.map_err(|why| failed(why.into()))?;
         let image = shard.image();
         let names = response.results.iter().map(|result| result.user.as_str());
         let missing: Vec<&str> = names.filter(|name| !image.secured.has_user(name)).collect();
@@ -122,15 +126,15 @@ impl AccessCopy {
             }
             error => error.name(),
         };
-        Err(failed(format!(
+        Err(failed(BrokerError::Configuration(format!(
             "{cause}. Set weir.shadow.controllers, or create the users here with `weir user set`."
-        )))
+        ))))
     }
 }
 
 /// Quotas divide the capacity of particular brokers, so a shadow has its own. Without any, the
 /// source's clients would be unlimited after a failover.
-async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), String> {
+async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), BrokerError> {
     let has_own = !shard.image().secured.quotas.is_empty();
     if has_own || !cluster.speaks(ApiKey::DescribeClientQuotas).await? {
         return Ok(());
@@ -146,14 +150,15 @@ async fn check_quotas(shard: &Shard, cluster: &mut Cluster) -> Result<(), String
     Ok(())
 }
 
-fn acls_of(response: &DescribeAclsResponse) -> Result<BTreeSet<Acl>, String> {
+fn acls_of(response: &DescribeAclsResponse) -> Result<BTreeSet<Acl>, BrokerError> {
     let acls = response.resources.iter().flat_map(|on| {
         let resource = (on.resource_type, on.pattern_type, on.resource_name.as_str());
         on.acls.iter().map(move |acl| {
             Acl::stored(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
         })
     });
-    acls.collect::<Result<_, _>>().map_err(|why| format!("the source has an unknown ACL: {why}"))
+    acls.collect::<Result<_, _>>()
+        .map_err(|why| BrokerError::Configuration(format!("the source has an unknown ACL: {why}")))
 }
 
 fn acl_changes(known: &SecurityMetadata, wanted: &BTreeSet<Acl>) -> Vec<MetadataRecord> {

@@ -1,5 +1,6 @@
 //! Reads the source cluster's metadata log from its controllers, without joining the cluster.
 
+use client::{ClientError, ErrorKind};
 use client::{Connection, Fetcher, Settings, fetch_snapshot};
 use config::ShadowOf;
 use metadata::log::MetadataLog;
@@ -33,7 +34,7 @@ impl SourceLog {
         &mut self,
         of: &ShadowOf,
         cluster_id: &str,
-    ) -> Result<Arc<SecurityMetadata>, String> {
+    ) -> Result<Arc<SecurityMetadata>, ClientError> {
         let settings = Settings {
             security: Arc::clone(&of.controller_security),
             answer_within: Some(TIMEOUT),
@@ -46,7 +47,10 @@ impl SourceLog {
                 Err(why) => errors.push(format!("{address}: {why}")),
             }
         }
-        Err(format!("{}. The shadow's principal needs ClusterAction there.", errors.join("; ")))
+        Err(ErrorKind::Unavailable.with(format!(
+            "{}. The shadow's principal needs ClusterAction there.",
+            errors.join("; ")
+        )))
     }
 
     async fn catch_up(
@@ -54,39 +58,40 @@ impl SourceLog {
         address: &str,
         settings: &Settings,
         cluster_id: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), ClientError> {
+        let malformed = |why: String| ErrorKind::Malformed.with(why);
         let mut connection = Connection::open(address, settings).await?;
         for _ in 0..FETCHES_MAX {
             let found = self.fetch(&mut connection, cluster_id).await?;
             let (leader_epoch, snapshot) = (self.leader_epoch, &found.snapshot_id);
             if found.error_code != 0 {
                 if found.current_leader.leader_epoch <= leader_epoch {
-                    return Err(ErrorCode::from_code(found.error_code).name());
+                    return Err(ErrorCode::from_code(found.error_code).into());
                 }
                 self.leader_epoch = found.current_leader.leader_epoch;
             } else if snapshot.end_offset >= 0 {
                 let (replica_id, directory_id) = (NO_REPLICA, TopicId::ZERO);
                 let fetcher = Fetcher { replica_id, directory_id, cluster_id, leader_epoch };
                 let bytes = fetch_snapshot(&mut connection, fetcher, snapshot).await?;
-                self.log.load(&bytes, snapshot.end_offset, snapshot.epoch)?;
+                self.log.load(&bytes, snapshot.end_offset, snapshot.epoch).map_err(malformed)?;
             } else if found.diverging_epoch.epoch >= 0 {
                 self.log = MetadataLog::default();
             } else {
-                self.log.append(&found.records.unwrap_or_default())?;
-                self.log.commit(found.high_watermark)?;
+                self.log.append(&found.records.unwrap_or_default()).map_err(malformed)?;
+                self.log.commit(found.high_watermark).map_err(malformed)?;
                 if (1..=self.log.applied()).contains(&found.high_watermark) {
                     return Ok(());
                 }
             }
         }
-        Err("the end of the metadata log has not been reached yet".to_owned())
+        Err(ErrorKind::Unavailable.with("the end of the metadata log has not been reached yet"))
     }
 
     async fn fetch(
         &self,
         connection: &mut Connection,
         cluster_id: &str,
-    ) -> Result<LogFetchedPartition, String> {
+    ) -> Result<LogFetchedPartition, ClientError> {
         let (fetch_offset, last_fetched_epoch) = self.log.end();
         let partitions = vec![LogFetchPartition {
             current_leader_epoch: Some(LeaderEpoch(self.leader_epoch)),
@@ -106,6 +111,6 @@ impl SourceLog {
         let mut response: LogFetchResponse =
             connection.ask_within(&request, version, TIMEOUT).await?;
         let found = response.responses.pop().and_then(|mut topic| topic.partitions.pop());
-        found.ok_or_else(|| ErrorCode::from_code(response.error_code).name())
+        found.ok_or_else(|| ErrorCode::from_code(response.error_code).into())
     }
 }

@@ -8,6 +8,7 @@ mod metadata_log;
 mod source;
 mod topics;
 
+use crate::error::BrokerError;
 use crate::replication::replica_fetcher::ReplicaFetcher;
 use crate::replication::source_view::{self, View};
 use crate::shard::shard::Shard;
@@ -58,7 +59,7 @@ pub(crate) async fn follow(shard: Rc<Shard>) {
                 );
             }
         }
-        set_blind(looked != Ok(true));
+        set_blind(!matches!(looked, Ok(true)));
         timer::sleep(LOOK_PAUSE).await;
         let is_stale = || view.is_stale.take().then_some(());
         timer::before(Some(clock::now() + LOOK_EVERY), view.changed.until(is_stale)).await;
@@ -73,7 +74,7 @@ async fn look(
     topics: &mut topics::Topics,
     access: &mut access::AccessCopy,
     view: &Rc<View>,
-) -> Result<bool, String> {
+) -> Result<bool, BrokerError> {
     let of = shard.node.config.shadow.as_ref().expect("looked at before");
     let cluster = match cluster {
         Some(cluster) => cluster,
@@ -81,19 +82,19 @@ async fn look(
     };
     let (source, is_all) = source::ask(cluster).await?;
     if source.cluster_id == shard.node.own_cluster_id {
-        return Err(
-            "weir.shadow.of points to this broker itself; set it to another cluster".to_owned()
-        );
+        return Err(BrokerError::Configuration(
+            "weir.shadow.of points to this broker itself; set it to another cluster".to_owned(),
+        ));
     }
     // The source may be lost, and a new cluster at its address: then this copy is all that is left.
     let known = view.source.borrow().cluster_id.clone();
     if known.is_empty() {
         topics::check(shard, &source.cluster_id).await?;
     } else if known != source.cluster_id {
-        return Err(format!(
+        return Err(BrokerError::Configuration(format!(
             "the source is now cluster {}, but this broker is a shadow of {known}",
             source.cluster_id
-        ));
+        )));
     }
     // ACLs come first, so that no topic is served without them.
     access.sync(shard, cluster, &source.cluster_id).await?;

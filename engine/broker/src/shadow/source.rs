@@ -2,11 +2,12 @@
 
 use crate::replication::source::{Source, SourcePartition, SourceTopic};
 use client::Cluster;
+use client::{ClientError, ErrorKind};
 use model::{PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::BTreeMap;
 
 /// The source, and whether that is all of it: a topic that comes with an error is left out.
-pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String> {
+pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), ClientError> {
     let told = cluster.metadata(None).await?;
     let is_all = told.topics.iter().all(|topic| topic.error_code == 0);
     let mut topics = BTreeMap::new();
@@ -15,13 +16,14 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
     for topic in told.topics.into_iter().filter(|topic| topic.error_code == 0) {
         let name = topic.name.unwrap_or_default();
         if topic.topic_id == TopicId::ZERO {
-            return Err(format!(
+            return Err(ErrorKind::UnsupportedVersion.with(format!(
                 "topic {name} has no id: the source is older than Kafka 2.8, or its inter.broker.protocol.version \
                  is; upgrade it first"
-            ));
+            )));
         }
         let Some(name) = TopicName::new(&name) else {
-            return Err(format!("the source reports the invalid topic name {name:?}"));
+            return Err(ErrorKind::Malformed
+                .with(format!("the source reports the invalid topic name {name:?}")));
         };
         let mut partitions =
             vec![
@@ -31,10 +33,10 @@ pub(super) async fn ask(cluster: &mut Cluster) -> Result<(Source, bool), String>
         for told in topic.partitions {
             let index = usize::try_from(told.partition_index).ok();
             let Some(place) = index.and_then(|index| partitions.get_mut(index)) else {
-                return Err(format!(
+                return Err(ErrorKind::Unavailable.with(format!(
                     "the source does not report all partitions 0 to {} of {name}",
                     told.partition_index
-                ));
+                )));
             };
             let leader_epoch = told.leader_epoch.filter(|epoch| epoch.0 >= 0);
             (place.leader, place.leader_epoch) = (told.leader_id, leader_epoch);

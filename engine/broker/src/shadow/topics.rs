@@ -1,5 +1,6 @@
 //! The topics of the source, taken over with their ids and settings. One that is gone there stays here.
 
+use crate::error::BrokerError;
 use crate::metadata::topics;
 use crate::replication::source::{Source, SourceTopic};
 use crate::shard::shard::Shard;
@@ -43,7 +44,7 @@ impl Topics {
         shard: &Rc<Shard>,
         cluster: &mut Cluster,
         source: &Source,
-    ) -> Result<(), String> {
+    ) -> Result<(), BrokerError> {
         if !self.is_noted {
             note(shard, &source.cluster_id).await?;
             self.is_noted = true;
@@ -66,7 +67,7 @@ impl Topics {
             );
         }
         let refused = topics::follow(shard, there.clone()).await;
-        for (name, (_, why)) in refused.map_err(|(_, why)| why)? {
+        for (name, (_, why)) in refused? {
             warning!("The shadow cannot replicate a topic.", topic = name, error = why);
         }
         self.taken_over = there;
@@ -74,7 +75,11 @@ impl Topics {
     }
 
     /// What is set on the topics there, as far as it means something here.
-    async fn ask_settings(&mut self, cluster: &mut Cluster, source: &Source) -> Result<(), String> {
+    async fn ask_settings(
+        &mut self,
+        cluster: &mut Cluster,
+        source: &Source,
+    ) -> Result<(), BrokerError> {
         let is_old = self.settings_at.is_none_or(|at| clock::now() >= at + SETTINGS_EVERY);
         let wanted =
             source.topics.iter().filter(|(id, _)| is_old || !self.settings.contains_key(id));
@@ -120,22 +125,22 @@ impl Topics {
 }
 
 /// Notes whose copy the directories are, before anything is copied into them.
-async fn note(shard: &Shard, cluster_id: &str) -> Result<(), String> {
+async fn note(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
     check(shard, cluster_id).await?;
-    notes::put(&dirs(shard), COPY_OF, cluster_id).await.map_err(|error| error.to_string())
+    notes::put(&dirs(shard), COPY_OF, cluster_id).await.map_err(BrokerError::from)
 }
 
 /// Whether the directories may be a copy of this cluster.
 ///
 /// # Errors
 /// They are one of another, or the disk's.
-pub(super) async fn check(shard: &Shard, cluster_id: &str) -> Result<(), String> {
+pub(super) async fn check(shard: &Shard, cluster_id: &str) -> Result<(), BrokerError> {
     let of = &shard.node.config.shadow.as_ref().expect("only a shadow copies").servers;
-    match notes::noted(&dirs(shard), COPY_OF).await.map_err(|error| error.to_string())? {
-        Some(known) if known != cluster_id => Err(format!(
+    match notes::noted(&dirs(shard), COPY_OF).await? {
+        Some(known) if known != cluster_id => Err(BrokerError::Configuration(format!(
             "log.dirs is a shadow of cluster {known}, but {of} is cluster {cluster_id}; correct \
              weir.shadow.of, or give this broker an empty directory"
-        )),
+        ))),
         _ => Ok(()),
     }
 }

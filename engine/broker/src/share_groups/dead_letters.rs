@@ -4,6 +4,7 @@
 //! The `share_partition` crate decides which records these are.
 
 use crate::cluster::peers;
+use crate::error::BrokerError;
 use crate::partitions::batch_check::checked;
 use crate::partitions::hosted_partition::HostedPartition;
 use crate::remote_storage::lookup;
@@ -54,7 +55,7 @@ pub(crate) async fn write(
     hosted: &HostedPartition,
     group: &str,
     dead: &[DeadRecords],
-) -> Result<(), String> {
+) -> Result<(), BrokerError> {
     let Some((queue, copies)) = queue_of(owner, group, hosted.id).await? else { return Ok(()) };
     let source = owner.image().by_id.get(&hosted.id.topic_id).map(|topic| topic.name.to_string());
     let mut builder = BatchBuilder::default();
@@ -90,25 +91,27 @@ async fn queue_of(
     owner: &Rc<Shard>,
     group: &str,
     source: TopicPartition,
-) -> Result<Option<(Arc<TopicImage>, bool)>, String> {
+) -> Result<Option<(Arc<TopicImage>, bool)>, BrokerError> {
     let config = &owner.node.config;
     let set = dead_letter_queue(owner.image().on_group(group), &config.set);
     let Some(queue) = set else { return Ok(None) };
     let (name, prefix) = (queue.topic, &config.dead_letters.prefix);
     if name.starts_with("__") || !name.starts_with(prefix) {
-        return Err(format!(
+        return Err(BrokerError::Configuration(format!(
             "the dead letter topic {name} must start with {prefix} and must not be internal"
-        ));
+        )));
     }
     if owner.image().topic(&name).is_none() {
         if !config.dead_letters.creates_topics {
-            return Err(format!(
+            return Err(BrokerError::Configuration(format!(
                 "there is no topic {name}, and errors.deadletterqueue.auto.create.topics.enable is false"
-            ));
+            )));
         }
         let settings = [(TAKES_DEAD_LETTERS, "true"), ("message.timestamp.type", "CreateTime")];
         let topic = NewTopic {
-            name: TopicName::new(&name).ok_or("the dead letter topic's name is invalid")?,
+            name: TopicName::new(&name).ok_or_else(|| {
+                BrokerError::Configuration("the dead letter topic's name is invalid".to_owned())
+            })?,
             partitions: config.num_partitions,
             settings: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         };
@@ -122,13 +125,17 @@ async fn queue_of(
         }
     }
     let image = owner.image();
-    let topic = image.topic(&name).ok_or_else(|| format!("topic {name} could not be created"))?;
+    let topic = image
+        .topic(&name)
+        .ok_or_else(|| BrokerError::Unavailable(format!("topic {name} could not be created")))?;
     // Who works on the queue itself and gives a letter up would get it again and again.
     if topic.id == source.topic_id {
         return Ok(None);
     }
     if topic.settings.get(TAKES_DEAD_LETTERS).is_none_or(|value| value != "true") {
-        return Err(format!("{TAKES_DEAD_LETTERS} of topic {name} is not true"));
+        return Err(BrokerError::Configuration(format!(
+            "{TAKES_DEAD_LETTERS} of topic {name} is not true"
+        )));
     }
     Ok(Some((Arc::clone(topic), queue.copies)))
 }
@@ -260,7 +267,7 @@ impl Letters<'_> {
     }
 
     /// Writes what there is, and begins anew.
-    async fn send(&mut self) -> Result<(), String> {
+    async fn send(&mut self) -> Result<(), BrokerError> {
         assert!(!self.builder.is_empty(), "dead letters cover at least one record");
         let count = self.builder.record_count();
         let batch = self.builder.finish(Compression::None).to_vec();
@@ -287,7 +294,7 @@ impl Letters<'_> {
             };
             if !error.is_retriable() || tries == TRIES {
                 let why = why.unwrap_or(error.meaning());
-                return Err(format!("topic {}: {why}", self.queue.name));
+                return Err(BrokerError::Unavailable(format!("topic {}: {why}", self.queue.name)));
             }
             timer::sleep(rest).await;
             (tries, rest) = (tries + 1, rest * 2);

@@ -47,7 +47,7 @@ fn serve(
 }
 
 fn send(request: HttpRequest, tls: Option<Arc<ClientConfig>>) -> Result<String, String> {
-    Runtime::new(Io::Host).unwrap().block_on(request.send(tls)).unwrap()
+    Runtime::new(Io::Host).unwrap().block_on(request.send(tls)).unwrap().map_err(String::from)
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn request_waits_for_its_own_timeout_and_no_longer() {
             request.timeout(Duration::from_secs(seconds)).send(None)
         };
         assert_eq!(get(60).await.unwrap(), "service.test /slow a=b");
-        assert_eq!(get(30).await.unwrap_err(), "no response within 30 s");
+        assert_eq!(get(30).await.unwrap_err().message, "no response within 30 s");
     });
 }
 
@@ -83,7 +83,7 @@ fn https_to_a_plaintext_port_names_the_scheme() {
         let trusted = rcgen::generate_simple_self_signed(vec!["service.test".to_owned()]).unwrap();
         let settings = [("ssl.truststore.certificates".to_owned(), trusted.cert.pem())].into();
         let why = request.send(Some(transport::tls::client_config(&settings).unwrap())).await;
-        assert!(why.unwrap_err().ends_with("needs http:// instead"));
+        assert!(why.unwrap_err().message.ends_with("needs http:// instead"));
     });
 }
 

@@ -85,12 +85,9 @@ impl Refusal {
     /// Whether no directory has anything of it.
     #[must_use]
     pub fn is_nowhere(&self) -> bool {
-        matches!(&self.error, StorageError::Unusable(why) if why == NOWHERE)
+        matches!(self.error, StorageError::Missing)
     }
 }
-
-const NOWHERE: &str = "the partition is in no readable directory of log.dirs; mount the missing directory, restore \
-     it from a backup, or delete the topic";
 
 struct Refused {
     settings: LogSettings,
@@ -296,7 +293,7 @@ impl LogManager {
             }
             None => {
                 self.carry_everywhere(id, found);
-                (Err(StorageError::Unusable(NOWHERE.into())), PartitionNotes::default())
+                (Err(StorageError::Missing), PartitionNotes::default())
             }
         }
     }

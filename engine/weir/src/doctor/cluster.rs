@@ -4,6 +4,7 @@ use super::bundle;
 use super::check::{Check, Findings, count};
 use super::cluster_state::{self, BrokerSettings};
 use super::job::time_until;
+use client::{ClientError, ErrorKind};
 use client::{Connection, Settings, within};
 use model::ErrorCode;
 use model::text::{REDACTED, is_secret_name, printable, redacted};
@@ -89,12 +90,12 @@ impl Probe<'_> {
         address: &str,
         request: &Q,
         deadline: Nanos,
-    ) -> Result<A, String> {
+    ) -> Result<A, ClientError> {
         let limit = time_until(deadline);
         let exchange =
             async { Connection::open(address, &self.settings).await?.ask(request).await };
         let timed_out = || format!("{address} did not respond within {:.1} s", limit.as_secs_f64());
-        within(limit, exchange).await.ok_or_else(timed_out)?
+        within(limit, exchange).await.ok_or_else(|| ErrorKind::TimedOut.with(timed_out()))?
     }
 
     /// Returns the first bootstrap broker that responds, with its metadata.
@@ -159,7 +160,7 @@ impl Probe<'_> {
         checks.extend(cluster_state::directories(id, dirs));
         if error != ErrorCode::None {
             let what = format!("the settings of broker {id}");
-            checks.push(cluster_state::unknown("cluster.settings", &what, &error.name()));
+            checks.push(cluster_state::unknown("cluster.settings", &what, &error.into()));
             return (checks, None);
         }
         let values: BTreeMap<_, _> = result.configs.into_iter().map(without_secret).collect();
@@ -211,7 +212,7 @@ impl Probe<'_> {
         &self,
         address: &str,
         metadata: &MetadataResponse,
-    ) -> Result<BTreeMap<String, usize>, String> {
+    ) -> Result<BTreeMap<String, usize>, ClientError> {
         let topics = metadata.topics.iter();
         let affected =
             topics.filter(|topic| topic.partitions.iter().any(cluster_state::lacks_replicas));
@@ -224,7 +225,7 @@ impl Probe<'_> {
             self.request::<_, DescribeConfigsResponse>(address, &request, self.finish_by);
         let value = |one: DescribeConfigsResult| {
             let min = one.configs.first().and_then(|entry| entry.value.as_ref()?.parse().ok());
-            let min = min.ok_or_else(|| ErrorCode::from_code(one.error_code).name())?;
+            let min = min.ok_or_else(|| ErrorCode::from_code(one.error_code))?;
             Ok((one.resource_name, min))
         };
         response.await?.results.into_iter().map(value).collect()

@@ -1,6 +1,7 @@
 //! Judges a cluster's responses: its quorum, partitions, log directories and broker settings.
 
 use super::check::{Check, FREE_PERCENT_MIN, Status, count, size};
+use client::{ClientError, ErrorKind};
 use model::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::messages::{
@@ -26,15 +27,15 @@ pub(super) struct BrokerSettings {
 }
 
 /// The result of a check for which the cluster returned no data.
-pub(super) fn unknown(name: &'static str, what: &str, why: &str) -> Check {
-    let remedy = match why.ends_with("AUTHORIZATION_FAILED") {
+pub(super) fn unknown(name: &'static str, what: &str, why: &ClientError) -> Check {
+    let remedy = match why.code().is_some_and(ErrorCode::is_authorization_failure) {
         true => "allow this principal Describe and DescribeConfigs on the cluster",
         false => "check the broker's log",
     };
     Check::warn(name, format!("{what} could not be checked: {why}"), remedy)
 }
 
-pub(super) fn quorum(response: Result<DescribeQuorumResponse, String>) -> Check {
+pub(super) fn quorum(response: Result<DescribeQuorumResponse, ClientError>) -> Check {
     const NAME: &str = "cluster.quorum";
     let failed = |why: &str| {
         let value = format!("no active controller responds: {why}");
@@ -43,8 +44,10 @@ pub(super) fn quorum(response: Result<DescribeQuorumResponse, String>) -> Check 
     let response = match response {
         Ok(response) => response,
         // A cluster with ZooKeeper has no such API.
-        Err(why) if why.contains("in no version") => return unknown(NAME, "the quorum", &why),
-        Err(why) => return failed(&why),
+        Err(why) if why.kind() == ErrorKind::UnsupportedVersion => {
+            return unknown(NAME, "the quorum", &why);
+        }
+        Err(why) => return failed(&why.to_string()),
     };
     let quorum = response.metadata().cloned().unwrap_or_default();
     let code = if response.error_code == 0 { quorum.error_code } else { response.error_code };
@@ -52,7 +55,7 @@ pub(super) fn quorum(response: Result<DescribeQuorumResponse, String>) -> Check 
         ErrorCode::None if quorum.leader_id >= 0 && !quorum.current_voters.is_empty() => {}
         ErrorCode::None => return failed("the quorum has no leader"),
         error @ ErrorCode::ClusterAuthorizationFailed => {
-            return unknown(NAME, "the quorum", &error.name());
+            return unknown(NAME, "the quorum", &error.into());
         }
         error => return failed(&error.name()),
     }
@@ -134,12 +137,12 @@ pub(super) fn partitions(
 
 pub(super) fn directories(
     id: i32,
-    response: Result<DescribeLogDirsResponse, String>,
+    response: Result<DescribeLogDirsResponse, ClientError>,
 ) -> Vec<Check> {
     const NAME: &str = "cluster.disk";
     let response = response.and_then(|response| match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        error => Err(error.name()),
+        error => Err(error.into()),
     });
     let check = |dir: &DescribeLogDirsResult| {
         let name = format!("broker {id}: {}", dir.log_dir);

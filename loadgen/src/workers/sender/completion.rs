@@ -131,7 +131,7 @@ impl BatchSender {
             } else {
                 let link = lane.link.borrow();
                 let why = |link: &Link| {
-                    link.connection.refusal("Write", &format!("topic {topic}"), error)
+                    link.connection.refusal("Write", &format!("topic {topic}"), error).into()
                 };
                 self.producer.progress.refuse(|| link.as_ref().map_or_else(|| error.name(), why));
                 self.fail(batch, &error.name());

@@ -67,7 +67,8 @@ impl BatchSender {
         let (state, lane) = (Rc::clone(self), Rc::clone(lane));
         spawn(async move {
             let why = loop {
-                let received = receive_frame(&socket, &mut buffer, &mut pool).await;
+                let received =
+                    receive_frame(&socket, &mut buffer, &mut pool).await.map_err(String::from);
                 match received.and_then(|frame| state.on_response(&lane, &frame, version)) {
                     Ok(()) => {}
                     Err(why) => break why,

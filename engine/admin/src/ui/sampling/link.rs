@@ -19,7 +19,7 @@ impl Link {
     async fn take(&mut self) -> Result<Connection, String> {
         match self.connection.take().filter(|connection| !connection.is_due_for_renewal()) {
             Some(connection) => Ok(connection),
-            None => Connection::open(&self.address, &self.settings).await,
+            None => Ok(Connection::open(&self.address, &self.settings).await?),
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) async fn high_watermarks(
     let found = RefCell::new(Vec::new());
     let request = async |(leader, topics): (BrokerId, Vec<ListOffsetsTopic>)| {
         let request = ListOffsetsRequest { topics, ..Default::default() };
-        let response: Result<ListOffsetsResponse, String> =
+        let response: Result<ListOffsetsResponse, _> =
             peers::ask(&shard, leader, &request, LIST_OFFSETS_VERSION).await;
         for listed in response.map(|response| response.topics).unwrap_or_default() {
             let Some(topic) = image.topic(&listed.name) else { continue };

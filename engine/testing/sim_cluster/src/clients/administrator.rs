@@ -170,7 +170,11 @@ impl Administrator {
             Wanted::Move(name, partition, to) => {
                 let topics = vec![moved(name, *partition, to.clone())];
                 let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-                cluster.ask::<_, AlterPartitionReassignmentsResponse>(&request).await.map(drop)
+                cluster
+                    .ask::<_, AlterPartitionReassignmentsResponse>(&request)
+                    .await
+                    .map(drop)
+                    .map_err(String::from)
             }
             Wanted::OtherLeaders => {
                 // The first replica is the one that is wanted.
@@ -192,7 +196,11 @@ impl Administrator {
                 cluster.ask::<_, AlterPartitionReassignmentsResponse>(&request).await?;
                 let request =
                     ElectLeadersRequest { topic_partitions: Some(elections), ..Default::default() };
-                cluster.ask::<_, ElectLeadersResponse>(&request).await.map(drop)
+                cluster
+                    .ask::<_, ElectLeadersResponse>(&request)
+                    .await
+                    .map(drop)
+                    .map_err(String::from)
             }
         }
     }
