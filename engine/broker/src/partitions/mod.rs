@@ -4,8 +4,10 @@
 //! Only the owning shard touches a partition, so no locks are needed. This module knows no
 //! connections.
 
+mod appends;
 pub(crate) mod batch_check;
 mod deletion;
+mod flusher;
 pub(crate) mod handover;
 pub(crate) mod hosted_partition;
 pub(crate) mod isr_proposal;
@@ -14,3 +16,4 @@ pub(crate) mod producer_state;
 pub(crate) mod rejected_batches;
 pub(crate) mod remote_log;
 pub(crate) mod replicated;
+mod waiters;

@@ -4,6 +4,7 @@
 
 pub(crate) mod advertised_brokers;
 mod buffers;
+mod calls;
 pub(crate) mod catalogue;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
@@ -14,12 +15,14 @@ pub(crate) mod membership;
 mod metadata_changes;
 pub(crate) mod moves;
 pub(crate) mod node;
+mod partition_host;
 pub(crate) mod partition_watch;
 pub(crate) mod placement;
 pub(crate) mod produce_results;
 pub(crate) mod producer_ids;
 pub(crate) mod remote_storage;
 mod remote_storage_bootstrap;
+mod replicas;
 mod resources;
 pub(crate) mod response;
 pub(crate) mod routes;

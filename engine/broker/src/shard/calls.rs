@@ -1,0 +1,60 @@
+//! Runs a closure on another shard and returns its result, for work outside the data path.
+
+use crate::quotas::client::{running_client, spawn_for};
+use crate::shard::routes::{Scope, Traffic};
+use crate::shard::shard::Message;
+use crate::shard::shard::Shard;
+use model::TopicPartition;
+use std::any::Any;
+use std::rc::Rc;
+
+impl Shard {
+    /// Runs `body` on shard `to` and waits for what it returns. For rare things. Once begun it runs
+    /// to its end, also if the caller goes away: a client that hangs up leaves nothing half done.
+    pub(crate) async fn call<T: Send + 'static, F: Future<Output = T> + 'static>(
+        self: &Rc<Self>,
+        to: usize,
+        body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
+    ) -> T {
+        let (place, from, client) = (self.calls.open(), self.id(), running_client());
+        let id = place.id();
+        let output =
+            |output: Box<dyn Any>| *output.downcast().expect("the call returns what it returns");
+        if to == from {
+            let body = body(Rc::clone(self));
+            let back = Rc::clone(self);
+            let task = async move {
+                let output = body.await;
+                back.calls.give(id, Box::new(output));
+            };
+            spawn_for(client, Box::pin(task));
+            return output(place.await);
+        }
+        self.mailbox.until_room().await;
+        self.mailbox.send(
+            to,
+            Message::Call(Box::new(move |there| {
+                let there = Rc::clone(there);
+                let task = async move {
+                    let output = body(Rc::clone(&there)).await;
+                    let answer = Message::Call(Box::new(move |back: &Rc<Self>| {
+                        back.calls.give(id, Box::new(output));
+                    }));
+                    there.mailbox.send(from, answer);
+                };
+                spawn_for(client, Box::pin(task));
+            })),
+        );
+        output(place.await)
+    }
+
+    /// As `call`, on the shard that owns a partition. The owner does not change meanwhile.
+    pub(crate) async fn call_owner<T: Send + 'static, F: Future<Output = T> + 'static>(
+        self: &Rc<Self>,
+        id: TopicPartition,
+        body: impl FnOnce(Rc<Self>) -> F + Send + 'static,
+    ) -> T {
+        let _route = self.routes.enter(Traffic::Call, Scope::Partition(id)).await;
+        self.call(self.owner_of(id), body).await
+    }
+}

@@ -1,0 +1,84 @@
+//! Path: hot. Delivers the results and events of a shard's partitions to requests and tasks.
+
+use crate::fetch::pending_requests::Token;
+use crate::observe::stages::StageTimes;
+use crate::partitions::hosted_partition::{Host, IdleFollower};
+use crate::partitions::isr_proposal::IsrProposal;
+use crate::shard::shard::Message;
+use crate::shard::shard::Shard;
+use model::{ErrorCode, TopicPartition};
+use runtime::clock::{self};
+use std::rc::Rc;
+use wire::produce::ProduceResult;
+
+impl Host for Shard {
+    fn answer_produce(&self, token: Token, index: u32, result: ProduceResult) {
+        if usize::from(token.shard) == self.id() {
+            self.requests.on_produced(token, index, result);
+        } else {
+            self.produce_results.push(&self.node.spare_results, (token, index, result));
+        }
+    }
+
+    fn answer_moved(&self, token: Token) {
+        let at = clock::now();
+        if usize::from(token.shard) == self.id() {
+            self.requests.on_moved(token, at, false);
+        } else if !self.parked_fetches.on_moved(token, at) {
+            self.mailbox.send(usize::from(token.shard), Message::Moved { token, at });
+        }
+    }
+
+    fn tell_news(&self, to: IdleFollower, id: TopicPartition) {
+        if usize::from(to.shard) != self.id() {
+            self.mailbox.send(usize::from(to.shard), Message::News { to, id });
+        } else if let Some(token) = self.replica_sessions.on_news(to.session_id, id) {
+            self.answer_moved(token);
+        }
+    }
+
+    fn stages(&self) -> &StageTimes {
+        self.stages()
+    }
+
+    fn on_lost(self: Rc<Self>, id: TopicPartition) {
+        if self.replica(id).is_some_and(|hosted| hosted.log.is_offline()) {
+            self.membership.has_failed.set(true);
+            self.membership.changed.notify();
+        }
+        let follower = self.followers.borrow().get(&id).cloned();
+        if let Some(follower) = follower {
+            follower.on_lost(&self);
+        }
+    }
+
+    fn on_disk_full(&self) {
+        self.membership.has_failed.set(true);
+        self.membership.changed.notify();
+    }
+
+    fn on_proposal(&self, proposed: IsrProposal) {
+        self.membership.proposed.borrow_mut().push(proposed);
+        self.membership.changed.notify();
+    }
+
+    fn watch_followers(&self, id: TopicPartition) {
+        self.membership.watched.borrow_mut().insert(id);
+    }
+
+    fn lag_ms_max(&self) -> u64 {
+        self.node.lag_ms_max()
+    }
+
+    fn check_leads(&self, id: TopicPartition) -> Result<Option<partition::Replication>, ErrorCode> {
+        let image = self.image.borrow();
+        let topic = image.by_id.get(&id.topic_id);
+        let replication =
+            topic.and_then(|topic| Some(topic.replication(topic.placed(id.partition.0)?)));
+        replication.map(|one| one.check_leads(|| self.node.is_cut_off())).transpose()
+    }
+
+    fn sends_to_followers(&self) -> bool {
+        self.node.config.member.as_ref().is_some_and(|member| member.sends_to_nearest)
+    }
+}
